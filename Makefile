@@ -140,6 +140,11 @@ bench-zfs: ## The figures of real ZFS beside the plain pipe, syncoid and zrepl.
 	@test/install kernel
 	test/bench/zfs
 
+.PHONY: bench-scale
+bench-scale: build ## Real control-plane nodes with simulated hosts: HOSTS=1000 REPLICAS=20000 STRETCH=1.
+	go test -run '^$$' -bench Fleet -benchtime 1x -timeout 2h ./test/scale -args $(if $(HOSTS),-hosts $(HOSTS)) $(if $(REPLICAS),-replicas $(REPLICAS)) \
+	  $(if $(STRETCH),-stretch $(STRETCH))
+
 .PHONY: vet
 vet: ## go vet.
 	go vet ./...

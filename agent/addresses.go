@@ -37,6 +37,7 @@ type leasedExports struct {
 // Apply implements replicate.Exporter.
 func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if !readOnly && replicate.HasEndpoint(want) {
+		e.lease.workers.awaitMemberExports(ctx, e.replicaID)
 		defer e.slots.take(ctx)()
 		end, held := e.lease.end(e.replicaID)
 		if !held {
@@ -46,6 +47,27 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 		want.LeaseEnd, want.FormerClients = int64(end), e.clients.of(e.shareID)
 	}
 	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
+}
+
+// memberPatience is how long the root of a group waits for its members before it takes its address.
+const memberPatience = 30 * time.Second
+
+// awaitMemberExports holds the first export of a group's root back until the members are exported. Clients
+// that return to the address earlier would find their file handles stale.
+func (w *workers) awaitMemberExports(ctx context.Context, replicaID string) {
+	root := w.assignment(replicaID)
+	exported := func(id string) bool { return w.report(id).GetWritable() && len(w.report(id).GetExports()) > 0 }
+	if root.GetTree() == nil || exported(replicaID) {
+		return
+	}
+	pending := func(as *tarnv1.Assignment) bool {
+		return as.GetExports().GetMember() && as.GetExports().GetService().GetId() == replicaID && !exported(as.GetReplicaId())
+	}
+	for end := time.Now().Add(memberPatience); slices.ContainsFunc(w.assignments(), pending) && time.Now().Before(end); {
+		if wait(ctx, 50*time.Millisecond) != nil {
+			return
+		}
+	}
 }
 
 // renewAddresses periodically extends the endpoints' addresses to the current ends of their leases,

@@ -35,6 +35,7 @@ type Agent struct {
 	reporter *reporter         // reports the host's state to the control plane
 	streams  *streams          // serves streams to other agents, and listens for their new snapshots
 	ring     *ringPart         // gossip membership; nil if gossip is off
+	offsite  *offsiteHost      // delays orders that destroy data; nil unless the host is off-site
 }
 
 // New applies the defaults to cfg, validates it, opens the storage and builds all components. It
@@ -101,6 +102,9 @@ func (a *Agent) build(cfg Config) error {
 func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters *metrics.Agent) (err error) {
 	news := make(signal, 1)
 	a.workers = newWorkers(cfg)
+	if a.offsite, err = newOffsiteHost(cfg, peers, a.workers); err != nil {
+		return err
+	}
 	if a.lease, err = newHostLease(cfg, a.control, a.workers, a.liveness, a.clones, counters, news); err != nil {
 		return err
 	}
@@ -132,15 +136,17 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers, places, a.trees}).answer, news)
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
-		clients: &a.nfs.clients,
+		clients: &a.nfs.clients, offsite: a.offsite,
 	}
-	a.workers.factory, err = newWorkerFactory(cfg, a.storage, places, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
+	factory, err := newWorkerFactory(cfg, a.storage, places, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
+	a.workers.factory, factory.offsite = factory, a.offsite
 	host := &registration{
 		cfg: cfg, control: a.control, storage: a.storage, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, held: held,
 		able: counters.StorageCapability, exports: exportFeatures(cfg.Export.Server), server: a.exports, mirrors: a.mirrors,
 	}
 	a.follower = &follower{
 		control: a.control, host: host, held: held, lease: a.lease, reports: reports, workers: a.workers, purges: a.pools.purges, live: a.liveness, log: cfg.Logger,
+		offsite: a.offsite,
 	}
 	metrics.RegisterLocal(a.registry, a.local)
 	return err
@@ -161,7 +167,11 @@ func (a *Agent) Ready() error {
 	if a.workers.Revision() == 0 {
 		return errors.New("no assignments received from the control plane yet")
 	}
-	return errors.Join(a.pools.Err(), a.nfs.failure(), a.control.checkContact(a.cfg.ReportInterval+a.cfg.Lease.Duration))
+	contact := a.control.checkContact(a.cfg.ReportInterval + a.cfg.Lease.Duration)
+	if a.offsite != nil { // its pools may be away
+		return contact
+	}
+	return errors.Join(a.pools.Err(), a.nfs.failure(), contact)
 }
 
 // Close releases the storage of an Agent that will not Run.

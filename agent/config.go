@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"net"
 	"path"
@@ -60,6 +61,7 @@ type Config struct {
 	Interfaces []Interface      `toml:"interface"`
 	Helper     HelperConfig     `toml:"helper"`
 	Writable   WritableConfig   `toml:"writable"`
+	Offsite    OffsiteConfig    `toml:"offsite"`
 
 	// The remaining fields are set by the calling program, not in the file. All are optional.
 
@@ -74,6 +76,8 @@ type Config struct {
 	Revision string `toml:"-"`
 	// ControlPlane replaces the client made from Join.
 	ControlPlane ControlPlane `toml:"-"`
+	// Tell sends the notifications of an off-site host.
+	Tell func(ctx context.Context, url, cluster, host string, began, ended []*tarnv1.Problem) error `toml:"-"`
 	// Machine overrides the string that identifies this machine and its current boot.
 	Machine string `toml:"-"`
 	// Socket is used instead of opening Listen. Run closes it.
@@ -230,7 +234,7 @@ func (c Config) Defaults() Config {
 	c.Lease.Renew = cmp.Or(c.Lease.Renew, 2*time.Second)
 	c.Lease.Margin = cmp.Or(c.Lease.Margin, 4*time.Second)
 	c.Fence = c.Fence.defaults()
-	c.Writable = c.Writable.defaults()
+	c.Writable, c.Offsite = c.Writable.defaults(), c.Offsite.defaults()
 	c.ReportInterval = cmp.Or(c.ReportInterval, min(c.Lease.Duration/2, maxReportInterval))
 	c.Stream.StallTimeout = cmp.Or(c.Stream.StallTimeout, 10*time.Minute)
 	c.Stream.ReceiveTimeout = cmp.Or(c.Stream.ReceiveTimeout, 10*time.Minute)

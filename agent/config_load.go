@@ -37,7 +37,12 @@ func (c Config) Validate() []error {
 		"availability_zone is %q, 1 to %d bytes are needed", c.AvailabilityZone, gossip.MaxZone)
 	v.Check(c.Storage == StorageDir || c.Storage == StorageZFS, "storage: this build has no engine %q: use zfs, or dir for a playground", c.Storage)
 	v.Listens("listen", c.Listen)
-	v.Reachable("advertise", c.Advertise)
+	if c.Offsite.Enabled {
+		v.Check(c.Export.Server == exportNone && c.Gossip.Bind+c.Stream.PlainListen+c.Writable.Engine == "" && len(c.Interfaces) == 0,
+			"offsite: such a host opens no port: remove export, gossip, interface, writable and stream.plain_listen")
+	} else {
+		v.Reachable("advertise", c.Advertise)
+	}
 	ring := c.Gossip.Bind != "" && len(c.Gossip.Join) > 0
 	v.Check(len(c.Join) > 0 || ring || c.ControlPlane != nil, "join is required: the address of a control-plane node, or gossip.bind and gossip.join")
 	for _, a := range c.Join {

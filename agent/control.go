@@ -45,9 +45,13 @@ func newControlLink(cfg Config, material *identity.Material, revoked *identity.R
 	conf := material.ClientConfig(identity.RoleControl)
 	conf.NextProtos = []string{"h2"}
 	c := &controlLink{host: material.Identity().ID, session: session.String(), dialer: identity.NewDialer(conf, revoked.Check), requests: requests}
+	attempt := cfg.Lease.Renew
+	if cfg.Offsite.Enabled { // it has no lease, and may have a slow line
+		attempt = callTimeout / 2
+	}
 	c.client, err = client.New(client.Config{
 		Addresses: cfg.Join, Learns: true, NodesFile: filepath.Join(cfg.DataDir, nodesFile),
-		TLS: conf, DialTLS: c.dialer.DialTLS, Attempt: cfg.Lease.Renew, Logger: cfg.Logger,
+		TLS: conf, DialTLS: c.dialer.DialTLS, Attempt: attempt, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 
 	"tarn/agent/keys"
 	"tarn/agent/lease"
+	"tarn/agent/offsite"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/metrics"
@@ -25,6 +26,7 @@ type workerFactory struct {
 	nfs      *nfsServer
 	reports  *reports
 	counters *metrics.Agent
+	offsite  *offsiteHost // nil unless the host is off-site
 	// These limit how many endpoints are created, and how many replicas are deleted, at once.
 	slots, deletions slots
 }
@@ -67,6 +69,11 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
+	if f.offsite != nil {
+		c.Pace = &offsite.Pace{Dir: f.lease.cfg.offsiteDir(), Pool: as.GetPool()}
+		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
+	}
+	c.AwaitParents = f.lease.workers.awaitParents
 	c.Place, c.Lacks.MountProperties = f.lease.cfg.place(as), f.lease.cfg.Storage == StorageDir
 	switch {
 	case as.GetRole() == tarnv1.Role_ROLE_DELETING:

@@ -16,7 +16,9 @@ import (
 	"tarn/agent/lease"
 	"tarn/agent/place"
 	"tarn/agent/replicate"
+	"tarn/agent/tree"
 	"tarn/agent/units"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
 )
@@ -70,7 +72,37 @@ func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
 	if t.Dataset = current; current == "" {
 		return errors.Join(severed, killed)
 	}
-	return errors.Join(severed, killed, fenceDataset(t))
+	return errors.Join(severed, killed, fenceDataset(t), fenceNewcomers(t))
+}
+
+// fenceNewcomers fences the datasets below a container that were about to become members. Their mark lets
+// them join when the group is served here again.
+func fenceNewcomers(t lease.Target) error {
+	if t.Container.Root == "" || t.Engine != StorageZFS {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
+	defer cancel()
+	pool, _, _ := strings.Cut(t.Dataset, "/")
+	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: replicate.Marks()})
+	if err != nil {
+		return err
+	}
+	defer storage.Close() //nolint:errcheck // its commands have ended
+	lister := trees{storage: storage, created: map[zfs.GUID]int64{}}
+	survey, _, err := lister.survey(ctx, tree.Input{
+		Root: t.Container.Root, Base: path.Dir(t.Dataset), Tree: &tarnv1.Tree{Container: true, Exclude: strings.Split(t.Container.Exclude, "\n")},
+		Assigned: func(string) bool { return true }, Predates: lister.createdBefore(ctx, t.Container.Since),
+	})
+	err = unlessMissing(err)
+	fenced := map[string]bool{}
+	for _, d := range survey.GetFound() {
+		if fenced[d.GetName()] = true; !fenced[path.Dir(d.GetName())] { // a fence covers the datasets below it
+			name := t.Container.Root + "/" + d.GetName()
+			err = errors.Join(err, storage.Set(ctx, name, map[string]string{replicate.MarkFenced: "on"}), zfs.Fence(ctx, name))
+		}
+	}
+	return err
 }
 
 func fenceDataset(t lease.Target) error {

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"time"
@@ -39,6 +40,7 @@ type follower struct {
 	purges   *pools.Purges
 	live     *liveness
 	log      *slog.Logger
+	offsite  *offsiteHost // nil unless the host is off-site
 	assigned assigned.Set // the assignments applied so far
 }
 
@@ -53,6 +55,8 @@ func (f *follower) Run(ctx context.Context) error {
 			return nil
 		case err == nil:
 			failures = 0
+		case errors.Is(err, errClockJump):
+			return err
 		case connect.CodeOf(err) == connect.CodeNotFound:
 			f.log.Warn("control plane does not know this host; registering again", "err", err)
 			if err := f.register(ctx); err != nil && ctx.Err() == nil {
@@ -112,15 +116,20 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 	if resp.GetRevision() < known {
 		return wait(ctx, stalePause)
 	}
-	if resp.GetUnchanged() {
+	var change assigned.Change
+	if !resp.GetUnchanged() {
+		change, err = f.assigned.Take(resp)
+	} else if f.offsite == nil { // on an off-site host time alone changes the orders
 		return nil
 	}
-	change, err := f.assigned.Take(resp)
+	begun, purges := time.Now(), resp.GetPurges()
+	if err == nil && f.offsite != nil {
+		change, purges, err = f.offsite.admit(&f.assigned, resp)
+	}
 	if err != nil {
 		return err
 	}
-	begun := time.Now()
-	f.assign(change, resp.GetPurges())
+	f.assign(change, purges)
 	return wait(ctx, min(gatherFactor*time.Since(begun), gatherMost))
 }
 

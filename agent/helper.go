@@ -189,6 +189,9 @@ func CheckHelperFile(file string) error {
 func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	clients := endpoint.NewSeverer(dir)
 	return lease.DeadmanMain(dir, func(t lease.Target) error {
+		if !place.Handed(dir, t.Container.Root) {
+			t.Container = lease.Container{}
+		}
 		if t.Engine == StorageZFS && t.Replica != "" {
 			return fence(dir, clients, t)
 		}

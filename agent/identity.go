@@ -26,11 +26,17 @@ func loadIdentity(cfg Config) (*identity.Material, error) {
 	if err != nil {
 		return nil, err
 	}
-	id := material.Identity()
-	if id.Role != identity.RoleAgent {
-		return nil, fmt.Errorf("certificate in %s is for role %s, an agent's is needed", cfg.PKIDir, id.Role)
+	switch role := material.Identity().Role; {
+	case !isHost(role):
+		return nil, fmt.Errorf("certificate in %s is for role %s, an agent's is needed", cfg.PKIDir, role)
+	case cfg.Offsite.Enabled != (role == identity.RoleOffsite):
+		return nil, fmt.Errorf("certificate in %s is for role %s, and offsite.enabled is %t", cfg.PKIDir, role, cfg.Offsite.Enabled)
 	}
-	return material, checkHostID(filepath.Join(cfg.DataDir, hostIDFile), id.ID)
+	return material, checkHostID(filepath.Join(cfg.DataDir, hostIDFile), material.Identity().ID)
+}
+
+func isHost(role identity.Role) bool {
+	return role == identity.RoleAgent || role == identity.RoleOffsite
 }
 
 // checkHostID compares id with the one stored at path, and stores it if there is none. It rejects
@@ -76,7 +82,7 @@ func peerID(r *http.Request) (string, error) {
 	if time.Now().After(r.TLS.PeerCertificates[0].NotAfter) {
 		return "", fmt.Errorf("%w: the certificate of %s has expired", identity.ErrIdentity, peer.URI())
 	}
-	if peer.Role != identity.RoleAgent {
+	if !isHost(peer.Role) {
 		return "", fmt.Errorf("%w: %s is no agent", identity.ErrIdentity, peer.URI())
 	}
 	return peer.ID, nil
@@ -105,7 +111,7 @@ func untilExpiry(next http.Handler) http.Handler {
 // configuration accepts only an agent of this cluster with the given host id.
 func peerTLSConfig(material *identity.Material) func(hostID string) *tls.Config {
 	return func(hostID string) *tls.Config {
-		cfg := material.ClientConfig(identity.RoleAgent)
+		cfg := material.ClientConfig(identity.RoleAgent, identity.RoleOffsite)
 		cluster := cfg.VerifyConnection
 		cfg.VerifyConnection = func(state tls.ConnectionState) error {
 			if err := cluster(state); err != nil {

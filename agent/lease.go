@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -163,6 +164,9 @@ func (l *hostLease) target(as *tarnv1.Assignment) lease.Target {
 	t := lease.Target{Engine: l.cfg.Storage, Dataset: l.cfg.dataset(as)}
 	if l.cfg.place(as) != "" {
 		t.Replica = as.GetReplicaId()
+	}
+	if as.GetContainer() != "" {
+		t.Container = lease.Container{Root: as.GetContainer(), Exclude: strings.Join(as.GetTree().GetExclude(), "\n"), Since: arrival(as).GetAt().GetSeconds()}
 	}
 	if as.GetMirror() != nil {
 		t.Engine = targetAddress

@@ -49,7 +49,11 @@ func (p *peers) revoke(said *tarnv1.Revocations) {
 	if said == nil {
 		return
 	}
-	fresh, err := p.Take(said.GetIds(), said.GetDigest())
+	ids := said.GetIds()
+	if p.material.Identity().Role == identity.RoleOffsite {
+		ids = nil // a revocation is for good, so an intruder could lock the restored servers out
+	}
+	fresh, err := p.Take(ids, said.GetDigest())
 	if err != nil {
 		p.log.Error("revoked identities are refused, but only until a restart: they could not be written down", "err", err)
 	}

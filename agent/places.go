@@ -92,6 +92,27 @@ func AllowDataset(cfg Config, dataset, dir string, tree bool) error {
 	return place.Allow(cfg.rootDir(), dataset, dir, tree)
 }
 
+// HandTree is AllowDataset for an existing tree at its present mountpoint. takeBack undoes it, unless the tree
+// had been allowed before.
+func HandTree(ctx context.Context, cfg Config, dataset string) (takeBack func() error, err error) {
+	takeBack = func() error { return nil }
+	if cfg.Helper.Socket == "" || place.Handed(cfg.rootDir(), dataset) {
+		return takeBack, nil
+	}
+	storage, err := rootStorage(cfg)
+	if err != nil {
+		return takeBack, err
+	}
+	d, err := storage.Dataset(ctx, dataset)
+	if err = errors.Join(err, storage.Close()); err != nil {
+		return takeBack, err
+	}
+	if err := AllowDataset(cfg, dataset, replicate.PathOf(d), true); err != nil {
+		return takeBack, err
+	}
+	return func() error { return place.Disallow(cfg.rootDir(), dataset) }, nil
+}
+
 // inPlace returns the ids of the assigned replicas that are in place on a pool, by their datasets.
 func (w *workers) inPlace(pool string) map[string]string {
 	ids := map[string]string{}

@@ -49,6 +49,9 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 		Backend: r.cfg.Backend, Version: r.cfg.Version, FenceClass: r.lease.class(), SessionId: r.control.session,
 		Capabilities: r.storage.features(ctx, r.cfg), GossipAddress: r.ring.address(ctx), Machine: r.cfg.Machine,
 	}
+	if host.Offsite = r.cfg.Offsite.Enabled; host.GetOffsite() {
+		host.Address = ""
+	}
 	r.network = r.networkFeatures(ctx)
 	maps.Copy(host.Capabilities, r.network)
 	r.mirrored = r.mirrors.feature(ctx)

@@ -26,6 +26,7 @@ type reporter struct {
 	reports   *reports
 	live      *liveness
 	clients   *connections
+	offsite   *offsiteHost // nil unless the host is off-site
 }
 
 // Run sends reports and answers the leader's inquiries until ctx ends.
@@ -87,6 +88,9 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		req.Connections = r.clients.report(r.lease.workers.assignments())
 	}
 	req.Answers, req.Purges = r.inquiries.take(), r.pools.purges.Reports()
+	if r.offsite != nil {
+		req.HeldOrders = r.offsite.Report()
+	}
 	r.pools.orphans.Tell(req)
 	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
 	resp, err := call(ctx, r.control, "Report", callTimeout, r.control.Report, req)

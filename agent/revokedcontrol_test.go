@@ -20,6 +20,7 @@ type controlPort struct {
 	id    string
 	open  atomic.Int64 // connections
 	asked atomic.Int64 // requests
+	calls atomic.Int64 // those requests that do more than keep a standby connection
 }
 
 func newControlPort(t *testing.T, ca *identity.CA, p *plane) *controlPort {
@@ -29,6 +30,9 @@ func newControlPort(t *testing.T, ca *identity.CA, p *plane) *controlPort {
 	_, handler := tarnv1connect.NewAgentServiceHandler(p)
 	c.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c.asked.Add(1)
+		if r.Method == http.MethodPost {
+			c.calls.Add(1)
+		}
 		handler.ServeHTTP(w, r)
 	}))
 	c.EnableHTTP2 = true
@@ -59,15 +63,15 @@ func TestRevokedControlNodeIsLeft(t *testing.T) {
 	h.cfg.Lease = LeaseConfig{Duration: 15 * time.Second, Renew: 2 * time.Second, Margin: leaseMargin} // a node that is slow for a renewal's time is left too
 	h.start()
 	p.until(t, func() bool { return len(p.reports) > 0 }, func() string { return "no reports" })
-	if first.open.Load() == 0 || second.asked.Load() != 0 {
-		t.Fatalf("connections to the first node: %d, requests at the second: %d", first.open.Load(), second.asked.Load())
+	if first.open.Load() == 0 || second.calls.Load() != 0 {
+		t.Fatalf("connections to the first node: %d, calls at the second: %d", first.open.Load(), second.calls.Load())
 	}
 	p.update(func() { p.revoked = &tarnv1.Revocations{Ids: []string{first.id}, Digest: []byte("one")} })
 	eventually(t, "the revoked node is left", func() bool { return first.open.Load() == 0 })
-	at, reports := second.asked.Load(), 0
+	at, reports := second.calls.Load(), 0
 	p.update(func() { reports = len(p.reports) })
 	p.until(t, func() bool { return len(p.reports) > reports+1 }, func() string { return "no reports any more" })
-	if second.asked.Load() <= at {
+	if second.calls.Load() <= at {
 		t.Error("the second node is not asked")
 	}
 	asked := first.asked.Load()

@@ -72,8 +72,8 @@ func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) err
 	return a.runSuperseded(ctx)
 }
 
-// services starts the admin server, the exporter and the certificate renewal. They run from before the
-// first worker starts until after the last has stopped.
+// services starts the admin server, the exporter, the standby connections and the certificate renewal. They
+// run from before the first worker starts until after the last has stopped.
 func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 	admin := metrics.Admin{
 		Addr: a.cfg.Admin.Listen, Listener: a.cfg.AdminSocket, Gatherer: a.registry, Ready: a.Ready, Pprof: a.cfg.Admin.Pprof,
@@ -82,6 +82,9 @@ func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 	group.Go(func() error { return admin.Run(ctx) })
 	group.Go(func() error { return a.exports.Run(ctx) })
 	group.Go(func() error { return a.mirrors.Run(ctx) })
+	if !a.cfg.Offsite.Enabled { // an off-site host has no lease to lose
+		group.Go(func() error { a.control.client.KeepConnected(ctx); return nil })
+	}
 	if a.renewer != nil {
 		group.Go(func() error { return a.renewer.Run(ctx) })
 	}
@@ -121,7 +124,7 @@ func (a *Agent) work(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	a.workers.begin(ctx)
 	group.Go(func() error {
-		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.trees.run)
+		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.trees.run, a.offsite.run)
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx, a.cfg.Lease.Renew); err != nil {

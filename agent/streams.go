@@ -16,20 +16,21 @@ import (
 // streams serves replication streams to other agents, and runs the feed through which they announce
 // new snapshots.
 type streams struct {
-	cfg    Config
-	peers  *peers
-	server *stream.Server
-	door   *stream.Door // listener for streams without TLS; nil if not configured
-	feed   *stream.Feed
-	live   *liveness
+	cfg     Config
+	peers   *peers
+	server  *stream.Server
+	door    *stream.Door // listener for streams without TLS; nil if not configured
+	feed    *stream.Feed
+	live    *liveness
+	workers *workers
 }
 
 func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools, workers *workers, live *liveness, counters *metrics.Agent) (s *streams, err error) {
-	s = &streams{cfg: cfg, peers: peers, live: live}
+	s = &streams{cfg: cfg, peers: peers, live: live, workers: workers}
 	if plain := cfg.Stream; plain.PlainListen != "" {
 		cfg.Logger.Warn("streams to trusted networks leave without TLS", "networks", plain.networks())
 		s.door, err = stream.NewDoor(stream.PlainConfig{
-			Listen: plain.PlainListen, Advertise: plain.PlainAdvertise, Networks: plain.networks(), Logger: cfg.Logger,
+			Listen: plain.PlainListen, Advertise: plain.PlainAdvertise, Networks: plain.networks(), Smallest: 1 << 20, Logger: cfg.Logger,
 		})
 		if err != nil {
 			return nil, err
@@ -61,7 +62,9 @@ func (s *streams) Run(ctx context.Context) error {
 // their receivers resume later.
 func (s *streams) serve(ctx context.Context) error {
 	listener := s.cfg.Socket
-	if listener == nil {
+	if s.cfg.Offsite.Enabled {
+		listener = s.peers.client.Callbacks(s.workers.callers, s.cfg.Logger)
+	} else if listener == nil {
 		var err error
 		if listener, err = new(net.ListenConfig).Listen(ctx, "tcp", s.cfg.Listen); err != nil {
 			return fmt.Errorf("open stream listener: %w", err)
@@ -70,6 +73,7 @@ func (s *streams) serve(ctx context.Context) error {
 	routes := http.NewServeMux()
 	routes.Handle("/", untilExpiry(s.server))
 	routes.Handle("GET "+mirror.Path, s.peers.relay)
+	routes.HandleFunc("POST "+stream.PathOffer, s.takeOffer)
 	server := &http.Server{
 		Handler:           routes,
 		TLSConfig:         s.peers.callers.Config(s.peers.material.ServerConfig("http/1.1")),
@@ -96,4 +100,13 @@ func (s *streams) serve(ctx context.Context) error {
 	<-done
 	s.peers.client.Close()
 	return nil
+}
+
+func (s *streams) takeOffer(w http.ResponseWriter, r *http.Request) {
+	id, err := s.peers.hostID(r)
+	if err != nil {
+		w.WriteHeader(http.StatusForbidden)
+		return
+	}
+	s.peers.client.TakeOffer(w, id)
 }

@@ -91,7 +91,9 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if last := t.last[id]; last.state == now && begun.Before(last.due) {
 		return nil
 	}
-	in.Predates = t.predates(ctx, group)
+	if since := arrival(group); since.GetEpoch() > 1 {
+		in.Predates = t.createdBefore(ctx, since.GetAt().GetSeconds())
+	}
 	survey, unseen, err := t.survey(ctx, in)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
 		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch())
@@ -106,24 +108,26 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	return nil
 }
 
-// predates returns tree.Input.Predates for a group, or nil if that has always been on this host.
-func (t *trees) predates(ctx context.Context, group *tarnv1.Assignment) func(zfs.Dataset) bool {
-	var arrival *tarnv1.LineageEntry
-	for _, entry := range slices.Backward(group.GetLineage()) {
-		if entry.GetOwnerReplicaId() != group.GetReplicaId() {
+// arrival returns the entry of the lineage since which a replica has been the owner.
+func arrival(as *tarnv1.Assignment) (since *tarnv1.LineageEntry) {
+	for _, entry := range slices.Backward(as.GetLineage()) {
+		if entry.GetOwnerReplicaId() == as.GetReplicaId() {
+			since = entry
+		} else if since != nil {
 			break
 		}
-		arrival = entry
 	}
-	if arrival.GetEpoch() <= 1 {
-		return nil
-	}
+	return since
+}
+
+// createdBefore returns tree.Input.Predates for a time in seconds since 1970.
+func (t *trees) createdBefore(ctx context.Context, since int64) func(zfs.Dataset) bool {
 	return func(d zfs.Dataset) bool {
 		if t.created[d.GUID] == 0 {
 			got, _ := t.storage.Get(ctx, d.Name, "creation") // a dataset without a time counts as old
 			t.created[d.GUID], _ = strconv.ParseInt(got["creation"].Value, 10, 64)
 		}
-		return t.created[d.GUID] < arrival.GetAt().GetSeconds()
+		return t.created[d.GUID] < since
 	}
 }
 

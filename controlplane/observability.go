@@ -184,6 +184,9 @@ func servedValue(s *tarnv1.Serving) float64 {
 }
 
 func (n *Node) sampleHost(f *metrics.Fleet, v *raftfsm.View, h *tarnv1.Host) {
+	if h.GetOffsite() && h.GetState() != tarnv1.HostState_HOST_STATE_UP { // its absence fires no alert
+		return
+	}
 	host := metrics.HostSample{Host: h.GetName(), Zone: h.GetAvailabilityZone(), Up: h.GetState() == tarnv1.HostState_HOST_STATE_UP}
 	if seen, ok := n.soft.Host(h.GetId()); ok {
 		host.FenceDegraded = seen.FenceClass < h.GetFenceClass()
@@ -195,6 +198,9 @@ func (n *Node) sampleHost(f *metrics.Fleet, v *raftfsm.View, h *tarnv1.Host) {
 		total, free, health := p.GetTotalCapacityGib(), p.GetFreeCapacityGib(), p.GetHealth()
 		if m, ok := n.soft.Pool(h.GetId(), p.GetName()); ok {
 			total, free, health = m.GetTotalCapacityGib(), m.GetFreeCapacityGib(), m.GetHealth()
+		}
+		if api.PoolAway(h, health) {
+			continue
 		}
 		f.Pools = append(f.Pools, metrics.PoolSample{
 			Host: h.GetName(), Pool: p.GetName(), Size: total * gib, Free: free * gib,
@@ -238,7 +244,7 @@ func sampleReplica(s *tarnv1.Share, r *tarnv1.Replica, seen *tarnv1.ReplicaObser
 		Share: s.GetId(), Replica: r.GetId(), Host: host, State: stateName(r.GetReplicaState()),
 		ShareName: cmp.Or(s.GetName(), s.GetId()), Zone: r.GetAvailabilityZone(),
 		Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN(),
-		RPO: assignment.RPO(s).Seconds(),
+		RPO: assignment.ReplicaRPO(s, r).Seconds(),
 	}
 	if seen.GetLag() != nil && !api.Filling(s, r) {
 		out.Lag = seen.GetLag().AsDuration().Seconds()

@@ -83,7 +83,7 @@ func usesGroup(cmd *raftv1.Command) bool {
 func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) *Error {
 	root := cmp.Or(tx.containerOf(asked, s), tx.datasetOf(asked, s, h))
 	switch {
-	case s.GetTree() == nil:
+	case s.GetTree() == nil || h.GetOffsite():
 		return nil
 	case !KeepsInPlace(h):
 		return refuse(FailedPrecondition, "host_id", "the agent of host %s cannot keep a tree yet; upgrade it", h.GetName())
@@ -104,8 +104,10 @@ func CheckGroupSpecs(kind tarnv1.ReplicationType, s *tarnv1.Share) *Error {
 	switch {
 	case kind != tarnv1.ReplicationType_REPLICATION_TYPE_DR:
 		return refuse(FailedPrecondition, "share_type", "the copies of a group are not mounted: it needs replication_type=dr")
-	case WantsAddress(s):
-		return refuse(FailedPrecondition, "share_type", "a group cannot have a service address")
+	case s.GetShareNetworkId() != "":
+		return refuse(FailedPrecondition, "share_network", "a group cannot be in a share network")
+	case WantsAddress(s) && s.GetTree().GetContainer():
+		return refuse(FailedPrecondition, "share_type", "the root of this group is a container, which clients cannot mount at a service address")
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 func (s *state) addressee(args proto.Message) (share *tarnv1.Share, replica *tarnv1.Replica) {
 	var shareID string
 	switch c := args.(type) {
-	case *raftv1.PromoteReplica, *raftv1.DeleteReplica, *raftv1.UnmanageReplica, *raftv1.ResyncReplica, *raftv1.SetReplicaKeep:
+	case *raftv1.PromoteReplica, *raftv1.DeleteReplica, *raftv1.UnmanageReplica, *raftv1.ResyncReplica, *raftv1.SetReplicaKeep, *raftv1.SetReplicaOffsite:
 		replica, _ = s.Replica(c.(interface{ GetId() string }).GetId())
 		shareID = replica.GetShareId()
 	case *raftv1.DeleteShare, *raftv1.SoftDeleteShare, *raftv1.UnmanageShare, *raftv1.SetShareSpecs, *raftv1.ResizeShare, *raftv1.RevertShare:
@@ -89,6 +89,9 @@ func (tx *txn) spread(group *tarnv1.Share, r *tarnv1.Replica, args proto.Message
 			err.Message = fmt.Sprintf("member %q: %s", m.GetName(), err.Message)
 			return err
 		}
+	}
+	if _, moved := args.(*raftv1.Activate); moved {
+		tx.recountSnapshots(group)
 	}
 	return nil
 }
@@ -175,6 +178,8 @@ func (tx *txn) spreadToReplica(r *tarnv1.Replica, args proto.Message) (err *Erro
 		_, err = tx.deleteReplica(&raftv1.DeleteReplica{Id: r.GetId(), Force: c.GetForce()})
 	case *raftv1.SetReplicaKeep:
 		_, err = tx.setReplicaKeep(&raftv1.SetReplicaKeep{Id: r.GetId(), Keep: c.GetKeep()})
+	case *raftv1.SetReplicaOffsite:
+		_, err = tx.setReplicaOffsite(&raftv1.SetReplicaOffsite{Id: r.GetId(), Offsite: c.GetOffsite()})
 	case *raftv1.UnmanageReplica:
 		if !IsGoing(r) {
 			_, err = tx.unmanageReplica(&raftv1.UnmanageReplica{Id: r.GetId()})
@@ -201,7 +206,7 @@ func (tx *txn) promoteMember(m, group *tarnv1.Share, r *tarnv1.Replica, c *raftv
 		return refuse(FailedPrecondition, "max_loss", "it has no copy on %s, so all its data would stay behind; promote without --max-loss", r.GetHost())
 	case !HasData(target):
 		for other := range tx.s.replicasOf(m.GetId()) {
-			if HasData(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
+			if HasData(other) && !IsOffsite(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
 				return refuse(FailedPrecondition, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
 			}
 		}
@@ -252,10 +257,10 @@ func (tx *txn) snapshotMember(m *tarnv1.Share, groupSnapshotID string) *Error {
 	return err
 }
 
-// MemberSnapshots returns the snapshots that the members of a group took with the group's snapshot.
+// MemberSnapshots returns the snapshots that the present members of a group took with the group's snapshot.
 func (s *state) MemberSnapshots(whole *tarnv1.Snapshot) (all []*tarnv1.Snapshot) {
 	for m := range s.AllMembers(whole.GetShareId()) {
-		if snap, ok := s.Snapshot(derivedID(whole.GetId(), m.GetId())); ok {
+		if snap, ok := s.Snapshot(derivedID(whole.GetId(), m.GetId())); ok && !s.Leaves(m) {
 			all = append(all, snap)
 		}
 	}

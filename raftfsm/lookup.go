@@ -21,7 +21,12 @@ func (s *state) ShareTypeByName(name string) (*tarnv1.ShareType, bool) {
 }
 
 // Share returns the share with the id, as stored; ExpandShare adds the output-only fields.
-func (s *state) Share(id string) (*tarnv1.Share, bool) { return s.shares.get(&tarnv1.Share{Id: id}) }
+func (s *state) Share(id string) (*tarnv1.Share, bool) {
+	if id == "" { // as for the group of a share that has none
+		return nil, false
+	}
+	return s.shares.get(&tarnv1.Share{Id: id})
+}
 
 // SharesOfProject yields the project's shares.
 func (s *state) SharesOfProject(project string) iter.Seq[*tarnv1.Share] {
@@ -59,9 +64,11 @@ func (s *state) ReplicasOnHost(hostID string) iter.Seq[*tarnv1.Replica] {
 
 // ReplicasOfShare lists the share's replicas, oldest first, in a fresh slice.
 func (s *state) ReplicasOfShare(shareID string) []*tarnv1.Replica {
-	return slices.SortedStableFunc(s.replicasOf(shareID), func(a, b *tarnv1.Replica) int {
+	all := s.replicas.collect(replicaByShare, &tarnv1.Replica{ShareId: shareID})
+	slices.SortFunc(all, func(a, b *tarnv1.Replica) int {
 		return cmp.Or(compareTime(a.GetCreatedAt(), b.GetCreatedAt()), strings.Compare(a.GetId(), b.GetId()))
 	})
+	return all
 }
 
 func (s *state) countReplicas(shareID string) int {

@@ -30,7 +30,7 @@ func (tx *txn) datasetOf(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 	owner, _ := tx.s.Replica(s.GetFencing().GetOwnerReplicaId())
 	_, below, named := strings.Cut(owner.GetDataset(), "/")
 	switch {
-	case !s.GetInPlace() || !KeepsInPlace(h):
+	case !s.GetInPlace() || !KeepsInPlace(h) || h.GetOffsite():
 		return ""
 	case asked.GetManagedFrom() != "":
 		return asked.GetManagedFrom()
@@ -50,6 +50,8 @@ func (tx *txn) checkPlace(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		return refuse(FailedPrecondition, "dataset", "the agent of host %s cannot name its datasets yet; upgrade it", h.GetName())
 	case name != "" && !isBelow(name, asked.GetPool()):
 		return refuse(InvalidArgument, "dataset", "%q is no dataset below pool %q", name, asked.GetPool())
+	case name == "" && asked.GetManagedFrom() == "":
+		return nil
 	}
 	for r := range tx.s.ReplicasOnHost(h.GetId()) {
 		if taken := r.GetDataset(); taken != "" && (taken == name || taken == asked.GetManagedFrom()) {

@@ -132,9 +132,9 @@ func (tx *txn) cancelPreparation(s *tarnv1.Share) *tarnv1.Share {
 	return tx.saveShare(s, next)
 }
 
-// shownReplicaStatus returns the status that the API shows for a replica. The target of a prepared
+// ShownReplicaStatus returns the status that the API shows for a replica. The target of a prepared
 // promotion already appears as replication_change.
-func shownReplicaStatus(s *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
+func ShownReplicaStatus(s *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
 	if p := preparedPromotion(s); p != nil && p.GetTargetReplicaId() == r.GetId() && r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		return tarnv1.Status_STATUS_REPLICATION_CHANGE
 	}

@@ -14,10 +14,10 @@ import (
 // known replica has reported the epoch of its data; see docs/internals/design/0002-control-plane.md.
 
 // Unsettled reports whether writes to the share are blocked after a restore: a replica has a newer
-// epoch or has not reported yet, or an unknown replica awaits a decision.
+// epoch or has not reported yet, an unknown replica awaits a decision, or the owner is being recovered.
 func Unsettled(s *tarnv1.Share) bool {
 	f := s.GetFencing()
-	return f.GetNewerEpoch() != 0 || len(f.GetUnheardReplicaIds()) > 0 || len(Undecided(s)) > 0
+	return f.GetNewerEpoch() != 0 || len(f.GetUnheardReplicaIds()) > 0 || len(Undecided(s)) > 0 || Recovering(s)
 }
 
 func settle(f *tarnv1.Fencing) {
@@ -35,7 +35,9 @@ func (s *state) unsettle() {
 		next.Fencing.UnheardReplicaIds = nil
 		next.ScheduledToBeDeletedAt = nil // the share may have been undeleted after the backup
 		for _, r := range s.ReplicasOfShare(share.GetId()) {
-			next.Fencing.UnheardReplicaIds = append(next.Fencing.UnheardReplicaIds, r.GetId())
+			if !IsOffsite(r) {
+				next.Fencing.UnheardReplicaIds = append(next.Fencing.UnheardReplicaIds, r.GetId())
+			}
 		}
 		mutable(own, &s.shares).put(next)
 	}

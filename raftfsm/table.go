@@ -118,6 +118,19 @@ func (t *table[T]) with(i int, pivot *T) iter.Seq[*T] {
 	return t.from(i, pivot, func(rec *T) bool { return t.indexes[i].same(pivot, rec) })
 }
 
+// collect returns the records that with yields. It is faster than collecting them from the iterator.
+func (t *table[T]) collect(i int, pivot *T) []*T {
+	all, same := make([]*T, 0, 2), t.indexes[i].same
+	t.trees[i].AscendGreaterOrEqual(pivot, func(rec *T) bool {
+		if !same(pivot, rec) {
+			return false
+		}
+		all = append(all, rec)
+		return true
+	})
+	return all
+}
+
 // first returns the first record that seq yields.
 func first[T any](seq iter.Seq[*T]) (*T, bool) {
 	for rec := range seq {

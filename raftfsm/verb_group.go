@@ -31,6 +31,9 @@ func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
 		tx.dismissMember(members[id])
 		delete(members, id)
 	}
+	if len(c.GetDeparted()) > 0 {
+		tx.recountSnapshots(group)
+	}
 	for _, id := range slices.Sorted(maps.Keys(c.GetRenamed())) {
 		if m, name := members[id], c.GetRenamed()[id]; m != nil && name != "" {
 			next := changeShare(m)
@@ -92,7 +95,9 @@ func followSpecs(m, group *tarnv1.Share, encrypted bool) {
 	m.SnapshotSupport, m.RevertToSnapshotSupport = group.GetSnapshotSupport(), group.GetRevertToSnapshotSupport()
 	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && !encrypted
 	m.AccessRevision = max(m.GetAccessRevision(), group.GetAccessRevision())
-	for _, key := range []string{extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey} {
+	for _, key := range []string{
+		extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey, extraspec.AddressKey, extraspec.AddressPoolKey,
+	} {
 		delete(m.ExtraSpecs, key)
 	}
 	if encrypted {
@@ -107,20 +112,28 @@ func (tx *txn) addMemberCopy(m *tarnv1.Share, beside *tarnv1.Replica) bool {
 		Id: derivedID(m.GetId(), tx.s.index, beside.GetId()), Pool: beside.GetPool(), Dataset: TreeRoot(beside) + "/" + m.GetMemberName(),
 		Keep: beside.GetKeep(), NoHistory: beside.GetNoHistory(),
 	}
+	if asked.Offsite = beside.GetOffsite(); IsOffsite(beside) {
+		asked.Dataset = ""
+	}
 	if !HasData(beside) || tx.s.Beside(m, beside) != nil || tx.checkReplicable(m) != nil || tx.checkPlace(asked, m, host) != nil {
 		return false
 	}
-	instances := map[string]string{}
-	for snap := range tx.s.SnapshotsOfShare(m.GetId()) {
-		instances[snap.GetId()] = derivedID(snap.GetId(), asked.GetId())
-	}
-	if tx.addInstances(m, asked.GetId(), instances) != nil {
+	if !IsOffsite(beside) && tx.addInstances(m, asked.GetId(), tx.derivedInstances(m, asked.GetId())) != nil {
 		return false
 	}
 	r := tx.newReplica(asked, m, host)
 	r.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
 	tx.putReplica(r)
 	return true
+}
+
+// derivedInstances returns the ids, by snapshot, of the instances on a replica that the state machine adds itself.
+func (tx *txn) derivedInstances(s *tarnv1.Share, replicaID string) map[string]string {
+	ids := map[string]string{}
+	for snap := range tx.s.SnapshotsOfShare(s.GetId()) {
+		ids[snap.GetId()] = derivedID(snap.GetId(), replicaID)
+	}
+	return ids
 }
 
 // dismissMember takes a share out of its group. Its dataset is given back if it still exists, and its
@@ -130,12 +143,27 @@ func (tx *txn) dismissMember(m *tarnv1.Share) {
 		return
 	}
 	for _, r := range tx.s.ReplicasOfShare(m.GetId()) {
-		if r.GetId() == m.GetFencing().GetOwnerReplicaId() {
+		if r.GetId() == m.GetFencing().GetOwnerReplicaId() || IsOffsite(r) {
 			tx.markUnmanaging(r)
 		} else if !IsGoing(r) {
 			next := tx.changeReplica(r)
 			next.Status, next.ManualReset, next.Replaced, next.WantedDataset = tarnv1.Status_STATUS_DELETING, nil, true, ""
 			tx.putReplica(next)
+		}
+	}
+}
+
+// recountSnapshots keeps the snapshots of a group that are not complete yet from waiting for former members.
+func (tx *txn) recountSnapshots(group *tarnv1.Share) {
+	for _, whole := range slices.Collect(tx.s.SnapshotsOfShare(group.GetId())) {
+		parts := append(tx.s.MemberSnapshots(whole), whole)
+		if int(whole.GetGroupSize()) <= len(parts) || !slices.ContainsFunc(parts, func(p *tarnv1.Snapshot) bool { return p.GetGuid() == 0 }) {
+			continue
+		}
+		for _, part := range parts {
+			next := proto.CloneOf(part)
+			next.GroupSize = int32(len(parts))
+			tx.putSnapshot(next)
 		}
 	}
 }

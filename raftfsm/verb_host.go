@@ -81,6 +81,9 @@ func checkHost(h *tarnv1.Host) *Error {
 // checkHostChange refuses a new name, backend, zone or replication domain that would contradict the
 // records of the host's replicas.
 func (tx *txn) checkHostChange(old, next *tarnv1.Host) *Error {
+	if old.GetOffsite() != next.GetOffsite() {
+		return refuse(FailedPrecondition, "offsite", "a host cannot become off-site, or cease to be; let it join as a new host")
+	}
 	r, used := first(tx.s.ReplicasOnHost(old.GetId()))
 	if !used {
 		return nil
@@ -159,6 +162,9 @@ func (tx *txn) setHostAdminState(c *raftv1.SetHostAdminState) (*tarnv1.Host, *Er
 	}
 	if adminStateWord(c.GetAdminState()) == "unspecified" {
 		return nil, refuse(InvalidArgument, "admin_state", "must be one of enabled, disabled, draining")
+	}
+	if old.GetOffsite() && c.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {
+		return nil, refuse(FailedPrecondition, "admin_state", "an off-site host is not drained; create its replicas elsewhere, and delete these")
 	}
 	next := proto.CloneOf(old)
 	next.AdminState, next.DisabledReason, next.DrainEndsAddresses = c.GetAdminState(), c.GetReason(), c.GetEndAddresses()

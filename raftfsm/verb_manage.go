@@ -128,6 +128,10 @@ func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Err
 }
 
 func (tx *txn) markUnmanaging(r *tarnv1.Replica) *tarnv1.Replica {
+	if IsOffsite(r) { // its dataset becomes an orphan
+		tx.removeReplica(r)
+		return r
+	}
 	next := tx.changeReplica(r)
 	switch st := r.GetStatus(); {
 	case st == tarnv1.Status_STATUS_UNMANAGE_STARTING || st == tarnv1.Status_STATUS_MANAGE_ERROR_UNMANAGE_STARTING:

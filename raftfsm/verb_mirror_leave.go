@@ -96,11 +96,14 @@ func (s *state) Survivor(share *tarnv1.Share, r *tarnv1.Replica, force bool) (*t
 	stays := slices.MaxFunc(others, func(a, b *tarnv1.Replica) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), compareTime(b.GetCreatedAt(), a.GetCreatedAt()))
 	})
-	switch {
+	switch marking := InSlots(share, SlotMarking); {
 	case force:
 		return stays, nil
 	case Unsettled(share):
 		return nil, refuseUnsettled("id")
+	case len(marking) > 0 && len(InSlots(share, SlotComplete)) > 1:
+		// The brick that stays may have to heal from the other, and a heal needs three running bricks.
+		return nil, refuse(FailedPrecondition, "id", "replica %[1]s has not begun to be filled; try again in a moment, or if it cannot begin, run: tarn replica create %[2]s --replaces %[1]s", marking[0], share.GetId())
 	case !s.isWorking(stays):
 		return nil, refuse(FailedPrecondition, "id", "only replica %s would remain, and it is not active or its host is down; wait for it, or delete that one instead", stays.GetId())
 	}

@@ -167,6 +167,8 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 	switch {
 	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED:
 		return refuse(FailedPrecondition, "id", "the share is not replicated")
+	case IsOffsite(r):
+		return refuse(FailedPrecondition, "id", "an off-site replica is never promoted; `tarn offsite recover` brings a lost share back from it")
 	case isFencing(s):
 		return refuse(FailedPrecondition, "id", "promotion %s of replica %s is running; wait or cancel it first",
 			f.GetOpId(), f.GetTargetReplicaId())

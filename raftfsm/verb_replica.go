@@ -54,7 +54,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := tx.checkReplicaPool(s, host, pool); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(tx.checkManaged(asked, host), tx.checkPlace(asked, s, host), tx.checkTree(asked, s, host)); err != nil {
+	if err := cmp.Or(checkOffsite(asked, host), tx.checkManaged(asked, host), tx.checkPlace(asked, s, host), tx.checkTree(asked, s, host)); err != nil {
 		return nil, err
 	}
 	if err := tx.checkMetadataFits(nil, asked.GetMetadata()); err != nil {
@@ -66,11 +66,10 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if exists {
 		return nil, refuseForeign()
 	}
-	if err := tx.addInstances(s, asked.GetId(), c.GetSnapshotInstanceIds()); err != nil {
-		return nil, err
-	}
-	if err := tx.connectReplica(s, asked, host); err != nil {
-		return nil, err
+	if !host.GetOffsite() {
+		if err := cmp.Or(tx.addInstances(s, asked.GetId(), c.GetSnapshotInstanceIds()), tx.connectReplica(s, asked, host)); err != nil {
+			return nil, err
+		}
 	}
 	r := tx.newReplica(asked, s, host)
 	r.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
@@ -247,9 +246,9 @@ func (tx *txn) passOwnership(s *tarnv1.Share, r *tarnv1.Replica) {
 	tx.saveShare(s, next)
 }
 
-// condemn marks a replica deleting, or removes it with force.
+// condemn marks a replica deleting, or removes it with force. An off-site one is always removed.
 func (tx *txn) condemn(r *tarnv1.Replica, force bool) *tarnv1.Replica {
-	if force {
+	if force || IsOffsite(r) {
 		tx.orderRemoval(r)
 		tx.removeReplica(r)
 		return r

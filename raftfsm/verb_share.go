@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -112,6 +113,9 @@ func (tx *txn) placement(r *tarnv1.Replica) (*tarnv1.Host, *tarnv1.Pool, *Error)
 	if h.GetState() != tarnv1.HostState_HOST_STATE_UP {
 		return nil, nil, refuse(FailedPrecondition, "host_id", "host %s is down; place elsewhere", h.GetName())
 	}
+	if s, _ := tx.s.Share(r.GetShareId()); h.GetOffsite() && (s == nil || Mirrored(s)) {
+		return nil, nil, refuse(FailedPrecondition, "host_id", "host %s is off-site, and serves no share; place elsewhere", h.GetName())
+	}
 	p, ok := poolOf(h, r.GetPool())
 	if !ok {
 		return nil, nil, refuse(FailedPrecondition, "pool", "host %s has no pool %q; place again", h.GetName(), r.GetPool())
@@ -205,6 +209,9 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 	}
 	if r.GetManagedFrom() != "" {
 		r.Status = tarnv1.Status_STATUS_MANAGE_STARTING
+	}
+	if h.GetOffsite() {
+		r.Offsite, r.Keep, r.Container = offsiteSettings(asked.GetOffsite()), cmp.Or(r.GetKeep(), extraspec.OffsiteKeep), ""
 	}
 	return r
 }

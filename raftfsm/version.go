@@ -30,7 +30,8 @@ const (
 	// Version8 adds retention policies per replica, and shares, snapshots and reverts that start from
 	// a state in a share's history. It also adds persistent resets, tarn:replicas, forced quotas,
 	// Replica.behind_since, audit hashes without the texts of refusals, writable shares, the
-	// record of promotions, drains with a target, notifications, replicas in place, and share groups.
+	// record of promotions, drains with a target, notifications, replicas in place, share groups, and
+	// off-site hosts.
 	Version8 = 8
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version8
@@ -51,7 +52,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if usesHistory(cmd) || usesWantedReplicas(cmd) || usesMirror(cmd) || usesPlace(cmd) || usesGroup(cmd) || cmd.GetPutQuota().GetForce() ||
+	if usesHistory(cmd) || usesWantedReplicas(cmd) || usesMirror(cmd) || usesPlace(cmd) || usesGroup(cmd) || usesOffsite(cmd) || cmd.GetPutQuota().GetForce() ||
 		cmd.GetSetHostAdminState().GetEndAddresses() || cmd.GetSetHostAdminState().GetTarget() != nil || cmd.GetResetReplicaState().GetHold() != nil {
 		return Version8
 	}

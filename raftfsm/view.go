@@ -107,7 +107,7 @@ func (v *View) ExpandReplica(r *tarnv1.Replica) *tarnv1.Replica {
 	out := proto.CloneOf(r)
 	out.ExportLocations, out.Observed = expandExports(r), nil
 	if s, ok := v.Share(r.GetShareId()); ok {
-		out.Status, out.ReplicaState = shownReplicaStatus(s, r), ShownState(r)
+		out.Status, out.ReplicaState = ShownReplicaStatus(s, r), ShownState(r)
 	}
 	return out
 }

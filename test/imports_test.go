@@ -14,8 +14,8 @@ import (
 // covers the packages below it unless they have their own.
 var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
-	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/problem", "controlplane/schedule", "controlplane/workflow",
-		"controlplane/web", "agent", "agent/lease", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
+	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/notify", "controlplane/problem", "controlplane/schedule", "controlplane/workflow",
+		"controlplane/web", "agent", "agent/lease", "agent/offsite", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
 	"docs":                {},
 	"controlplane/pair":   {"controlplane/consensus", "proto/tarn/v1"},
 	"controlplane/notify": {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
@@ -50,9 +50,10 @@ var arrows = map[string][]string{
 	"raftfsm/fsmtest":       {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"internal":              {}, // what every package may use: it knows nothing of tarn
 	"internal/display":      {"proto/tarn/v1"},
+	"internal/condition":    {"internal/display", "internal/extraspec", "proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
-	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
+	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
@@ -65,6 +66,7 @@ var arrows = map[string][]string{
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
+	"agent/offsite":               {"agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/place":                 {"zfs"},
 	"agent/units":                 {"zfs"},
 	"agent/tree":                  {"agent/place", "agent/replicate", "zfs", "proto/tarn/v1"},

@@ -318,9 +318,14 @@ func TestProcesses(t *testing.T) {
 	}
 	other, _ := share(t, h, src, "o", 1)
 	costs("setup", math.MaxInt, nil)
-	costs("snapshot of two", 1, h.Snapshot(ctx, ds+"@3", other+"@3"))
-	costs("hold of two", 1, h.Hold(ctx, "t", ds+"@3", other+"@3"))
-	costs("release of two", 1, h.Release(ctx, "t", ds+"@3", other+"@3"))
+	// Holds are spread over a few processes, which share transaction groups.
+	var many []string
+	for _, name := range []string{"@4", "@5", "@6", "@7"} {
+		costs("snapshot of two", 1, h.Snapshot(ctx, ds+name, other+name))
+		many = append(many, ds+name, other+name)
+	}
+	costs("hold of eight", 4, h.Hold(ctx, "t", many...))
+	costs("release of eight", 4, h.Release(ctx, "t", many...))
 	_, err = h.DecodeToken(ctx, realToken)
 	costs("token", 0, err)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 )
 
 // showReceived makes newly received data visible in a zfs-fuse filesystem that stayed mounted during
@@ -27,6 +28,24 @@ func (h *Host) showReceived(ctx context.Context, name string) error {
 		return err
 	}
 	return h.Mount(ctx, name)
+}
+
+// arrivesAnyway reports whether the daemon completes a receive whose command was killed from outside. It
+// does so if it gets the whole stream, and the snapshot then has to be shown like any other.
+func (h *Host) arrivesAnyway(ctx context.Context, snapshot string, w *inlet, fed <-chan struct{}) bool {
+	patience := settleTime
+	select {
+	case <-fed:
+		patience = teardownTime
+	default:
+		_ = w.Close()
+	}
+	for end := time.Now().Add(patience); time.Now().Before(end) && pause(ctx, 100*time.Millisecond) == nil; {
+		if _, err := h.run(ctx, "get", snapshot, "get", "-H", "-o", "value", "guid", snapshot); !errors.Is(err, ErrNotExist) {
+			return err == nil
+		}
+	}
+	return false
 }
 
 // mountFuse implements Mount for zfs-fuse. There, readonly=on does not block writes to existing files
@@ -125,7 +144,10 @@ func (h *Host) applyReadOnly(ctx context.Context, name string, readOnly bool) er
 }
 
 // mountAnew unmounts and mounts a mounted dataset, so that an inherited readonly value takes effect.
+// Calls take turns: a child that is mounted while its parent is not would block the parent's mount.
 func (h *Host) mountAnew(ctx context.Context, name string) error {
+	h.remounting.Lock()
+	defer h.remounting.Unlock()
 	list, err := mountsOf(name)
 	if err != nil || len(list) == 0 {
 		return err

@@ -1,11 +1,14 @@
 package zfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sort"
 	"strings"
+	"sync"
 )
 
 // maxTag is the longest tag of a hold in bytes.
@@ -23,14 +26,14 @@ func (h *Host) allowHold(ctx context.Context, op, tag string, snapshots []string
 	return nil
 }
 
-// Hold puts one tag on snapshots, in one process. A snapshot that has the tag already keeps it. After an
+// Hold puts one tag on snapshots. A snapshot that has the tag already keeps it. After an
 // error any of the others may have got the tag.
 func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "hold", &err)()
 	return h.tagEach(ctx, "hold", tag, snapshots, "tag already exists")
 }
 
-// Release takes a tag off the snapshots that have it, in one process. After an error any of them may
+// Release takes a tag off the snapshots that have it. After an error any of them may
 // have lost the tag.
 func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "release", &err)()
@@ -44,9 +47,29 @@ func (h *Host) tagEach(ctx context.Context, op, tag string, snapshots []string, 
 	if err := h.allowHold(ctx, op, tag, snapshots); err != nil || len(snapshots) == 0 {
 		return err
 	}
-	_, err := h.run(ctx, op, snapshots[0], append([]string{op, tag}, snapshots...)...)
-	return worstLine(err, harmless)
+	size := len(snapshots)
+	if !h.isFuse() {
+		size = (size + tagsAtOnce - 1) / tagsAtOnce
+	}
+	parts := slices.Collect(slices.Chunk(snapshots, size))
+	errs := make([]error, len(parts))
+	var all sync.WaitGroup
+	for i, part := range parts {
+		all.Go(func() {
+			_, err := h.run(ctx, op, part[0], append([]string{op, tag}, part...)...)
+			errs[i] = worstLine(err, harmless)
+		})
+	}
+	all.Wait()
+	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil && !errors.Is(err, ErrNotExist) }); i >= 0 {
+		return errs[i]
+	}
+	return cmp.Or(errs...)
 }
+
+// tagsAtOnce limits the processes of one Hold or Release. Each snapshot of a command takes a transaction
+// group, and commands that run at the same time share them.
+const tagsAtOnce = 4
 
 // worstLine reduces the per-snapshot messages of a batch to one error. It returns ErrNotExist only if
 // missing snapshots were the only failure, because callers may ignore that class.

@@ -62,6 +62,8 @@ type Host struct {
 	stall time.Duration
 	// sends and receives limit the number of concurrent streams on zfs-fuse. They are nil otherwise.
 	sends, receives *slots
+	// remounting lets one mountAnew run at a time.
+	remounting sync.Mutex
 
 	found   atomic.Bool // ZFS was found and probed; the result never changes
 	finding sync.Mutex

@@ -90,69 +90,6 @@ func poll(fd uintptr, events int16) int16 {
 	}
 }
 
-// spliceAll splices all data from the pipe src to the pipe dst, and calls moved for each chunk. done
-// is false if the files cannot be spliced; nothing has been moved then.
-func spliceAll(dst, src *os.File, moved func(n int)) (done bool, err error) {
-	from, err := src.SyscallConn()
-	if err != nil {
-		return true, err
-	}
-	to, err := dst.SyscallConn()
-	if err != nil {
-		return true, err
-	}
-	for begun := false; ; begun = true {
-		n, full, err := spliceSome(to, from)
-		moved(int(max(n, 0)))
-		switch {
-		case err == syscall.EINVAL && !begun:
-			return false, nil
-		case err != nil:
-			return true, os.NewSyscallError("splice", err)
-		case full:
-			if err := awaitWritable(to); err != nil {
-				return true, err
-			}
-		case n == 0:
-			return true, nil
-		}
-	}
-}
-
-// spliceSome waits for data in from and splices as much as fits. full is true if to had no room.
-func spliceSome(to, from syscall.RawConn) (n int64, full bool, err error) {
-	waitErr := from.Read(func(src uintptr) bool {
-		// Lock the destination only during the call, so that closing it does not block.
-		var moved error
-		if err = to.Control(func(dst uintptr) { n, full, moved = spliceNow(dst, src) }); err == nil {
-			err = moved
-		}
-		return full || err != syscall.EAGAIN
-	})
-	if err == nil || err == syscall.EAGAIN {
-		err = waitErr
-	}
-	return n, full, err
-}
-
-// spliceNow makes one non-blocking splice call. EAGAIN means that src is empty.
-func spliceNow(dst, src uintptr) (n int64, full bool, err error) {
-	for {
-		n, err = syscall.Splice(int(src), nil, int(dst), nil, pipeSize, unix.SPLICE_F_MOVE|unix.SPLICE_F_NONBLOCK)
-		if err != syscall.EINTR {
-			break
-		}
-	}
-	if err == syscall.EAGAIN && poll(dst, unix.POLLOUT) == 0 {
-		return 0, true, nil
-	}
-	return n, false, err
-}
-
-func awaitWritable(to syscall.RawConn) error {
-	return to.Write(func(fd uintptr) bool { return poll(fd, unix.POLLOUT) != 0 })
-}
-
 // remount makes a mount read-only or writable. Like every remount, it makes the kernel drop the
 // filesystem's unused dentries and inodes. Switching to read-only fails with EBUSY while files are
 // open for writing. A remount clears the flags that it does not name, so restrictions such as nosuid

@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"tarn/zfs"
@@ -112,5 +113,27 @@ func ok(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// On zfs-fuse each dataset is mounted anew. A child must not be mounted while its parent is not.
+func TestTreeInheritsReadOnlyAtOnce(t *testing.T) {
+	pool := realzfs.NewPool(t, 128)
+	h := open(t, pool)
+	tree := []string{"/web", "/web/shop"}
+	for _, name := range tree {
+		ok(t, h.Create(t.Context(), pool.Name+name, map[string]string{zfs.PropCanMount: "on"}, false))
+		ok(t, os.WriteFile(pool.Dir+name+"/f", nil, 0o644))
+	}
+	for range 10 {
+		var g errgroup.Group
+		for _, name := range tree {
+			g.Go(func() error { return h.Inherit(t.Context(), pool.Name+name, zfs.PropReadOnly) })
+		}
+		ok(t, g.Wait())
+		for _, name := range tree {
+			_, err := os.Stat(pool.Dir + name + "/f")
+			ok(t, err)
+		}
 	}
 }

@@ -30,7 +30,7 @@ const receivePatience = 10 * time.Minute
 // A zfs receive that takes no data for Config.ReceivePatience is ended with ErrStalled. The caller
 // must detect a stalled source. Receive mounts nothing, and ignores a failed mount.
 //
-// When ctx ends, Receive kills zfs receive and waits for it. A resumable receive keeps the data that
+// When ctx ends, Receive ends zfs receive and waits for it. A resumable receive keeps the data that
 // have arrived. After a failure, a Read of stream may stay blocked until the caller closes the stream.
 func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "receive", &err)()
@@ -143,7 +143,10 @@ func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.
 	}()
 	err = h.awaitReceive(ctx, p, w, fed)
 	broken := copyError(copied)
-	if err != nil && !errors.Is(err, ErrHung) && !errors.Is(err, ErrStalled) {
+	failed := err != nil && !errors.Is(err, ErrHung) && !errors.Is(err, ErrStalled)
+	if failed && h.isFuse() && errs.String() == "" && h.arrivesAnyway(ctx, inv.object, w, fed) {
+		err = nil
+	} else if failed {
 		err = h.explain(ctx, inv, began, err, errs.String())
 		if broken != nil && ctx.Err() == nil {
 			class := ErrStreamTruncated
@@ -180,8 +183,7 @@ func (h *Host) awaitReceive(ctx context.Context, p *process, w *inlet, fed <-cha
 		}
 	case <-ctx.Done():
 		_ = w.Close()
-		p.kill()
-		if !h.stuck.leave(p, h.deadline) {
+		if !h.interruptReceive(p) {
 			return h.hungError(p.inv, p.began)
 		}
 		if p.err != nil {
@@ -189,6 +191,24 @@ func (h *Host) awaitReceive(ctx context.Context, p *process, w *inlet, fed <-cha
 		}
 	}
 	return p.err
+}
+
+// interruptReceive ends a zfs receive whose pipe is closed, and reports whether it has exited.
+//
+// On zfs-fuse it lets the command end by itself, because the daemon reads the pipe and would go on
+// without it. A snapshot could then arrive after Receive has returned, and the daemon crashes if the
+// dataset is renamed or mounted at that moment (zfs_resume_fs fails, and zfs_sync uses a null pointer).
+func (h *Host) interruptReceive(p *process) (ended bool) {
+	patience := h.deadline
+	if h.isFuse() {
+		select {
+		case <-p.done:
+		case <-time.After(patience):
+		}
+		patience = killGrace
+	}
+	p.kill()
+	return h.stuck.leave(p, patience)
 }
 
 // finishTimeout returns a channel that fires if zfs receive is still running too long after it got the
@@ -257,6 +277,7 @@ func (h *Host) finishReceive(ctx context.Context, req ReceiveRequest, header Str
 	dataset := datasetOf(req.Target)
 	switch {
 	case err == nil:
+		ctx = context.WithoutCancel(ctx) // the snapshot has arrived, also if ctx ended meanwhile
 		if header.FromGUID == 0 && !h.build.receiveOptions {
 			return h.Set(ctx, dataset, withNoauto(req.Properties))
 		}

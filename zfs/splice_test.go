@@ -6,8 +6,10 @@ import (
 	"io"
 	"os"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"tarn/zfs"
 )
@@ -48,6 +50,50 @@ func TestSplice(t *testing.T) {
 		ok(t, errors.Join(err, g.Wait(), fromR.Close(), toR.Close()))
 		if !bytes.Equal(got.Bytes(), want) {
 			t.Fatalf("%d bytes of %d arrived", got.Len(), len(want))
+		}
+	}
+}
+
+// The source has all of its data from the start, so it never wakes a goroutine that waits for it. The
+// destination is full after each page, and its reader drains it at once.
+func TestSpliceIntoAPipeThatIsDrainedAtOnce(t *testing.T) {
+	want := noise(64 << 10)
+	for range 300 {
+		fromR, fromW, err := os.Pipe()
+		ok(t, err)
+		toR, toW, err := os.Pipe()
+		ok(t, err)
+		drained, err := toR.SyscallConn()
+		ok(t, err)
+		ok(t, drained.Control(func(fd uintptr) { _, err = unix.FcntlInt(fd, unix.F_SETPIPE_SZ, os.Getpagesize()) }))
+		ok(t, err)
+		_, err = fromW.Write(want)
+		ok(t, errors.Join(err, fromW.Close(), fromR.SetReadDeadline(time.Now().Add(time.Minute))))
+		var g errgroup.Group
+		g.Go(func() error {
+			_, err := zfs.SpliceAll(toW, fromR, func(int) {})
+			return errors.Join(err, toW.Close())
+		})
+		var got []byte
+		ok(t, drained.Control(func(fd uintptr) { got = drainEagerly(int(fd)) }))
+		ok(t, errors.Join(g.Wait(), fromR.Close(), toR.Close()))
+		if !bytes.Equal(got, want) {
+			t.Fatalf("%d bytes of %d arrived", len(got), len(want))
+		}
+	}
+}
+
+// drainEagerly reads a non-blocking pipe to its end. It tries a thousand reads before each wait.
+func drainEagerly(fd int) (all []byte) {
+	buf := make([]byte, os.Getpagesize())
+	for tries := 1; ; tries++ {
+		switch n, _ := unix.Read(fd, buf); {
+		case n == 0:
+			return all
+		case n > 0:
+			all = append(all, buf[:n]...)
+		case tries%1000 == 0:
+			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
 		}
 	}
 }

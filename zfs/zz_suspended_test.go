@@ -32,15 +32,25 @@ func TestZSuspendedPool(t *testing.T) {
 	ctx := t.Context()
 	ds := name + "/s"
 	ok(t, h.Create(ctx, ds, map[string]string{zfs.PropCanMount: "on"}, false))
+	// With no room left, the first new block suspends the pool, however slowly the writer runs.
+	if err := os.WriteFile(disk+"/filler", make([]byte, 24<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("fill the disk: %v", err)
+	}
 	// The writer waits in the kernel from then on, so it is a process of its own.
-	ok(t, exec.Command("dd", "if=/dev/urandom", "of=/tmp/tarnsuspended/s/f", "bs=64k", "count=1000").Start())
+	writer := exec.Command("dd", "if=/dev/urandom", "of=/tmp/tarnsuspended/s/f", "bs=64k", "count=1000")
+	said, err := os.Create("/tmp/tarnsuspended.log") // a pipe would stay open with the writer
+	ok(t, err)
+	defer said.Close()
+	writer.Stderr = said
+	ok(t, writer.Start())
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for begun, health := time.Now(), ""; health != "SUSPENDED"; <-tick.C {
 		list, err := h.Pools(ctx)
 		ok(t, err)
 		if health = list[0].Health; time.Since(begun) > 3*time.Minute {
-			t.Fatalf("the pool is %s after three minutes", health)
+			text, _ := os.ReadFile(said.Name())
+			t.Fatalf("the pool is %s after three minutes; dd said %q", health, text)
 		}
 	}
 	for i := range 6 {
@@ -56,7 +66,7 @@ func TestZSuspendedPool(t *testing.T) {
 	}
 	ok(t, h.Create(ctx, good.Name+"/s", nil, false))
 	begun := time.Now()
-	err := zfs.Fence(ctx, ds)
+	err = zfs.Fence(ctx, ds)
 	t.Logf("fence after %v: %v", time.Since(begun).Round(time.Second), err)
 	if _, err := os.Stat("/tmp/tarnsuspended/s/f"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("reachable after the fence: %v", err)

@@ -48,3 +48,11 @@ func (s *Set) Take(answer *tarnv1.AssignmentsResponse) (Change, error) {
 
 // Len returns the number of assignments.
 func (s *Set) Len() int { return s.replicas }
+
+// All returns the assignments, in no order.
+func (s *Set) All() (all []*tarnv1.Assignment) {
+	for _, list := range s.byShare {
+		all = append(all, list...)
+	}
+	return all
+}

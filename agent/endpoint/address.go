@@ -25,7 +25,9 @@ var errLease = errors.New("the lease has ended")
 func (e *endpoint) life(s state) time.Duration {
 	var last time.Duration
 	for _, m := range s.Members {
-		last = max(last, m.End)
+		if !m.Inner {
+			last = max(last, m.End)
+		}
 	}
 	if last == 0 || !e.isService() && !e.config.FenceServers {
 		return netns.Forever
@@ -94,7 +96,8 @@ func (e *endpoint) renew(ends map[string]time.Duration) bool {
 	}
 	for at, m := range s.Members {
 		if end, ok := ends[m.Replica]; ok && (end > m.End || end == 0 && m.End != 0) { // Apply may have set a later end
-			s.Members[at], changed = member{m.Replica, m.Path, end}, true
+			m.End = end
+			s.Members[at], changed = m, true
 		}
 	}
 	if !changed && time.Since(e.renewed) < checkEvery/4 {

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,12 @@ type member struct {
 	Replica, Path string
 	// End is when the replica's lease ends, or 0 if it never does.
 	End time.Duration
+	// Inner marks a member of a share group, for which the group's root takes the address.
+	Inner bool `json:",omitempty"`
+}
+
+func (s state) hasInner() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(s.Members)), func(m member) bool { return m.Inner })
 }
 
 type endpoint struct {
@@ -96,6 +103,12 @@ func (e *endpoint) join(ctx context.Context, a netns.Attachment, grace time.Dura
 		return nil, errClosed
 	}
 	s := e.state()
+	if m.Inner || s.hasInner() {
+		// The server is named after its address, so the whole group has to leave the former one first.
+		if len(s.Members) > 0 && s.Address.Addr() != a.Address.Addr() {
+			return nil, errClosed
+		}
+	}
 	if s.Attachment != a {
 		if err := a.Namespace.Disconnect(); err != nil {
 			return nil, err

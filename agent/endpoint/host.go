@@ -127,14 +127,14 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 	if e == nil {
 		return nil, nil, errClosed
 	}
-	m := member{Replica: cmp.Or(want.GetService().GetId(), path.Base(at.GetPath())), Path: at.GetPath(), End: time.Duration(want.GetLeaseEnd())}
+	m := member{Replica: cmp.Or(want.GetService().GetId(), path.Base(at.GetPath())), Path: at.GetPath(), End: time.Duration(want.GetLeaseEnd()), Inner: want.GetMember()}
 	server, err := e.join(ctx, attachment, at.GetLockGrace().AsDuration(), mountpoint, m)
 	if err != nil {
 		return nil, nil, err
 	}
 	locations, refused, err := server.apply(ctx, mountpoint, withPath(want, at.GetPath()), readOnly)
-	if err != nil {
-		return nil, nil, err
+	if err != nil || m.Inner {
+		return locations, refused, err
 	}
 	return locations, refused, e.take(ctx, want.GetFormerClients())
 }
@@ -194,7 +194,9 @@ func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (all []St
 		clients = clients[:min(len(clients), room)]
 		if room -= len(clients); broken || len(clients) > 0 {
 			for _, m := range e.state().Members {
-				all = append(all, Status{m.Replica, broken, clients})
+				if !m.Inner {
+					all = append(all, Status{m.Replica, broken, clients})
+				}
 			}
 		}
 	}

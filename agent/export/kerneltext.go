@@ -53,6 +53,9 @@ func kernelEntries(export Export, anyPort bool) ([]kernelEntry, error) {
 			}
 			e.want, e.deny = append(e.want, one), append(e.deny, other)
 		}
+		if export.Member {
+			choose(true, "nohide", "hide")
+		}
 		choose(c.ReadOnly, "ro", "rw")
 		choose(anyPort, "insecure", "secure")
 		choose(export.Squash == SquashNone, "no_root_squash", "root_squash")

@@ -115,11 +115,15 @@ func (n *Nfsd) apply(export Export) (err error) {
 	if err := n.put(export); err != nil {
 		return err
 	}
-	if err := n.where.offer(export); err != nil {
-		return err
-	}
-	if n.where.kernel().checkRunning() != nil {
-		return n.start()
+	if !export.Member { // a member comes with the mounts of its group's root
+		if err := n.where.offer(export); err != nil {
+			return err
+		}
+		if n.where.kernel().checkRunning() != nil {
+			return n.start()
+		}
+	} else if n.where.kernel().checkRunning() != nil {
+		return nil
 	}
 	n.mu.Lock() // wait for any upcall answer that is based on the old rules
 	defer n.mu.Unlock()
@@ -164,6 +168,9 @@ func (n *Nfsd) Remove(ctx context.Context, mountpoint string) error {
 	if !ok {
 		return nil
 	}
+	if export.Member {
+		return n.removeMember(export)
+	}
 	n.changing.Lock()
 	err := errors.Join(n.where.withdraw(export), n.where.stopIfIdle())
 	n.changing.Unlock()
@@ -176,6 +183,17 @@ func (n *Nfsd) Remove(ctx context.Context, mountpoint string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.table.remove(mountpoint)
+}
+
+// removeMember removes the export of a member. Its mount in the server's root goes with its real mount.
+func (n *Nfsd) removeMember(export Export) error {
+	n.mu.Lock()
+	err := n.table.remove(export.Mountpoint)
+	n.mu.Unlock()
+	if err != nil || n.where.kernel().checkRunning() != nil {
+		return err
+	}
+	return errors.Join(unlessGone(n.where.flush()), n.where.kernel().unlock(export.Mountpoint))
 }
 
 // List returns all exports by mountpoint, as recorded.

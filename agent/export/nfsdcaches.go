@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -130,7 +131,7 @@ func (n *Nfsd) pathOf(client, fsid string) string {
 	}
 	for _, e := range n.reachedBy(client) {
 		if fsid == fmt.Sprintf(`%d \x%s`, fsidUUID, fsidHex(e)) {
-			return n.where.root() + e.Name
+			return escapeSpaces(n.where.root() + e.Name)
 		}
 		if id, ok := strings.CutPrefix(fsid, fmt.Sprintf(`%d \x`, fsidUUID)); ok && strings.HasPrefix(id, snapshotFSID(e, "")[:16]) {
 			return n.snapshotOf(e, id)
@@ -179,8 +180,10 @@ func (n *Nfsd) optionsOf(client, path string) string {
 		name, below := strings.CutPrefix(mounts.Unescape(path), share+snapshotDir)
 		if below && !strings.Contains(name, "/") && hasSnapshotDir(e.Mountpoint) {
 			fsid, options = snapshotFSID(e, name), options|optionReadOnly|optionNoHide
-		} else if path != share {
+		} else if mounts.Unescape(path) != share {
 			continue
+		} else if e.Member {
+			options |= optionNoHide
 		}
 		options |= map[Squash]int{SquashRoot: optionSquashRoot, SquashAll: optionSquashRoot | optionSquashAll}[e.Squash]
 		if e.ReadOnly {
@@ -208,7 +211,7 @@ func (n *Nfsd) paths(client netip.Addr) (all []string) {
 // handle returns the kernel's file handle for a share or a directory in it, in the layout of
 // fs/nfsd/nfsfh.h. It returns nil if the client may not mount dir.
 func (n *Nfsd) handle(dir string, client netip.Addr) []byte {
-	for _, e := range n.mountable(client) {
+	for _, e := range slices.Backward(n.mountable(client)) { // members before the shares around them
 		fsid, _ := hex.DecodeString(fsidHex(e)) // checked when it was exported
 		handle := append([]byte{1, 0, fsidUUID, 0}, fsid...)
 		if dir == e.Name {

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -110,16 +112,16 @@ func (p nfsdPlace) flush() error {
 	})
 }
 
-// offer bind-mounts a share into the server's root and creates its marker file. The two mounts are
-// made propagation peers: ZFS mounts a snapshot below one or the other, depending on its version, and
-// the snapshot must appear below both.
+// offer bind-mounts a share into the server's root, with the mounts inside it, and creates its marker file.
+// The mounts are made propagation peers: ZFS mounts a snapshot below one or the other, depending on its
+// version, and the snapshot must appear below both. So must the later members of a group.
 func (p nfsdPlace) offer(e Export) error {
 	if hasSnapshotDir(e.Mountpoint) {
-		if err := unix.Mount("", e.Mountpoint, "", unix.MS_SHARED, ""); err != nil {
+		if err := unix.Mount("", e.Mountpoint, "", unix.MS_REC|unix.MS_SHARED, ""); err != nil {
 			return fmt.Errorf("share the mount %s: %w", e.Mountpoint, err)
 		}
 	}
-	if err := mountOnce(e.Mountpoint, p.root()+e.Name, "", unix.MS_BIND, ""); err != nil {
+	if err := mountOnce(e.Mountpoint, p.root()+e.Name, "", unix.MS_REC|unix.MS_BIND, ""); err != nil {
 		return err
 	}
 	if err := copyFlags(e.Mountpoint, p.root()+e.Name); err != nil {
@@ -153,7 +155,14 @@ func copyFlags(source, bind string) error {
 	return unix.Mount("", bind, "", flags, "")
 }
 
+// offered reports whether an export may be served. A member may while its group's root is, and while its own
+// file system is at its path there.
 func (p nfsdPlace) offered(e Export) bool {
+	if e.Member {
+		top, _, _ := strings.Cut(e.Name[1:], "/")
+		source, _ := mountedAt(p.root() + e.Name)
+		return source == e.Source && p.offered(Export{Name: "/" + top})
+	}
 	_, err := os.Stat(p.marker(e))
 	return err == nil
 }
@@ -225,6 +234,7 @@ func (p nfsdPlace) whileBusy(ctx context.Context, patience time.Duration, try fu
 // ctx ends at the latest, because stopping the server or expiring a client makes the kernel wait for
 // answers from Nfsd.Run.
 func (p nfsdPlace) sever(ctx context.Context, exports []Export) error {
+	exports = slices.DeleteFunc(exports, func(e Export) bool { return e.Member }) // they end with their group's root
 	err := p.withdraw(exports...)
 	released := make(chan error, len(exports))
 	for _, e := range exports {

@@ -39,6 +39,8 @@ type Export struct {
 	Source string `json:"source,omitempty"`
 	// Name is the path that clients mount, if that is not Mountpoint.
 	Name string `json:"name,omitempty"`
+	// Member says that clients enter it from the export above it. Name then lies below that one's.
+	Member bool `json:"member,omitempty"`
 	// Twice says that another server exports it, too.
 	Twice bool `json:"twice,omitempty"`
 	// Replica is set only in the lists that endpoints return, whose entries have just this field and
@@ -80,7 +82,11 @@ func plan(mountpoint string, want *tarnv1.Exports, readOnly bool, accepts func(n
 	if err := checkMountpoint(mountpoint); err != nil {
 		return Export{}, nil, err
 	}
-	if !namePattern.MatchString(want.GetPath()) {
+	if want.GetMember() && want.GetPath() != "" {
+		if err := checkConfigPath(want.GetPath()); err != nil {
+			return Export{}, nil, err
+		}
+	} else if !namePattern.MatchString(want.GetPath()) {
 		return Export{}, nil, fmt.Errorf("export %s: path %q is not one plain name below /", mountpoint, want.GetPath())
 	}
 	squash, err := squashOf(want.GetSquash())
@@ -90,7 +96,7 @@ func plan(mountpoint string, want *tarnv1.Exports, readOnly bool, accepts func(n
 	clients, refused := clientsOf(want.GetRules(), readOnly, accepts)
 	return Export{
 		Mountpoint: mountpoint, Revision: want.GetRevision(), FSID: want.GetFsid(), ReadOnly: readOnly,
-		Squash: squash, Clients: clients, Name: want.GetPath(), Twice: want.GetService() != nil,
+		Squash: squash, Clients: clients, Name: want.GetPath(), Member: want.GetMember(), Twice: want.GetService() != nil,
 	}, refused, nil
 }
 

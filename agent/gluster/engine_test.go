@@ -206,7 +206,18 @@ func FuzzRecords(f *testing.F) {
 			decodeReply(record)
 		}
 		var out bytes.Buffer
-		_ = copyCall(&out, bufio.NewReader(bytes.NewReader(data)), reopenForWriting)
+		var writes pendingWrites
+		copyRecords(&out, bytes.NewReader(data), func(record decoder) bool {
+			writes.add(decodeCall(record))
+			r, _ := decodeReply(record)
+			writes.refusedBy(r)
+			return true
+		})
+		if !bytes.HasPrefix(data, out.Bytes()) {
+			t.Errorf("%x was copied as %x", data, out.Bytes())
+		}
+		out.Reset()
+		_ = copyRecord(&out, bufio.NewReader(bytes.NewReader(data)), func(record decoder) bool { reopenForWriting(decodeCall(record)); return true })
 		changed := 0
 		for i, b := range out.Bytes() {
 			if b != data[i] {

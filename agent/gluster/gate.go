@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,6 +39,8 @@ type client struct {
 	starting [slots]bool
 	// quorum is the number of bricks below which the process is killed; 0 for the healer.
 	quorum int
+	// round counts how often the healer has lost a brick. It then loses all links of that round.
+	round int
 
 	// These are for heads only.
 	applied int             // the quorum that is known to be in force; 0 during a change
@@ -50,6 +53,7 @@ type client struct {
 type link struct {
 	replica string
 	up      bool // the brick has accepted the client
+	round   int  // the client's when the link began
 }
 
 func (c *client) socket(slot int) string { return fmt.Sprintf("%s-%d", c.path, slot) }
@@ -132,15 +136,19 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 		r.lose(c, slot, nil)
 		return
 	}
-	ctx, cancel := r.while(c.ctx, func() bool { return r.allows(c, slot, l.replica) })
+	ctx, cancel := r.while(c.ctx, func() bool { return l.round == c.round && r.allows(c, slot, l.replica) })
 	defer cancel()
 	slow := time.AfterFunc(patience, cancel)
 	defer slow.Stop()
 	var copying sync.WaitGroup
 	if brick, err := r.dial(ctx, l.replica, c.heals); err == nil {
-		splice(&copying, conn, brick, cancel, func() {
-			slow.Stop()
-			r.update(func() { l.up, c.starting[slot] = ctx.Err() == nil, false })
+		splice(&copying, conn, brick, spliceEvents{
+			accepted: func() {
+				slow.Stop()
+				r.update(func() { l.up, c.starting[slot] = ctx.Err() == nil, false })
+			},
+			failed:  cancel,
+			refused: func() bool { return c.heals || r.stopHeals(ctx) },
 		})
 		<-ctx.Done()
 		_ = brick.Close() // the client has to repeat unanswered calls
@@ -152,11 +160,14 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 
 // lose prepares a client for the end of a link, or for a refusal. It kills a head that would be left without
 // its quorum. For any other head it waits until healers have lost this host's brick, and until the head
-// has stopped using eager locks.
+// has stopped using eager locks. For the healer it waits until its other links have ended, too.
 func (r *replica) lose(c *client, slot int, l *link) {
 	var fatal bool
 	r.update(func() {
 		if c.starting[slot] = false; l != nil {
+			if c.heals && l.up && l.round == c.round {
+				c.round++
+			}
 			l.up = false
 		}
 		fatal = r.usable(r.expected(c)) < c.quorum
@@ -164,7 +175,12 @@ func (r *replica) lose(c *client, slot int, l *link) {
 	if fatal {
 		c.end(errQuorum)
 	}
-	r.await(c.ctx, func() bool { return c.heals || r.healers == 0 || !r.degraded(c) })
+	r.await(c.ctx, func() bool {
+		if c.heals {
+			return !slices.ContainsFunc(c.links[:], func(other *link) bool { return other != nil && other.up && other.round != c.round })
+		}
+		return r.healers == 0 || !r.degraded(c)
+	})
 	if l != nil {
 		r.await(c.ctx, func() bool { return !c.eager || r.hasAll(c) })
 		r.update(func() { c.links[slot] = nil })
@@ -178,7 +194,7 @@ func (r *replica) lose(c *client, slot int, l *link) {
 func (r *replica) admit(c *client, slot int) (l *link) {
 	r.awaitFor(c.ctx, maxHold, func() bool {
 		if c.links[slot] == nil && r.allows(c, slot, r.member(slot)) {
-			l = &link{replica: r.member(slot)}
+			l = &link{replica: r.member(slot), round: c.round}
 			c.links[slot] = l
 		}
 		return l != nil || c.starting[slot] && !(r.reached(slot) && r.admits(slot, r.expected(c)))

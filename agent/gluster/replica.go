@@ -75,6 +75,8 @@ type replica struct {
 	late       [slots]bool   // its answer to the last ping is late
 	clients    map[part]*client
 	healers    int              // the connections of all hosts' healers to the brick
+	healing    int              // those of them that are past calmTime
+	refusals   int              // the replies that wait in stopHeals
 	service    *tarnv1.Endpoint // the service address that may be up
 	addressUp  bool
 	visitors   []string       // the NFS clients that are connected to it

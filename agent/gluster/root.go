@@ -90,6 +90,8 @@ func (r *replica) forward(ctx context.Context, conn net.Conn, replica string) {
 		return
 	}
 	var copying sync.WaitGroup
-	splice(&copying, conn, brick, func() { _, _ = conn.Close(), brick.Close() }, func() {})
+	splice(&copying, conn, brick, spliceEvents{
+		accepted: func() {}, failed: func() { _, _ = conn.Close(), brick.Close() }, refused: func() bool { return r.stopHeals(ctx) },
+	})
 	copying.Wait()
 }

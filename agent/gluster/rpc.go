@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"syscall"
 )
 
 // GlusterFS speaks ONC RPC (RFC 5531). The numbers are those of its protocol-common.h.
@@ -18,6 +19,7 @@ const (
 
 	fileProgram = 1298437
 	procOpen    = 11
+	procWrite   = 13
 
 	dumpProgram = 123451501
 	procPing    = 2
@@ -107,11 +109,19 @@ func decodeCall(d decoder) (c call) {
 	return c
 }
 
-// decodeReply returns the id of the call that a record answers, and whether the call was executed and
-// its first result is not negative.
-func decodeReply(d decoder) (xid uint32, isReply, succeeded bool) {
-	xid, isReply = d.word(), d.word() == 1
+// reply is the beginning of a brick's answer. All its procedures return these two values first.
+type reply struct {
+	xid    uint32
+	result int32 // negative if the call has failed or was not executed
+	errno  syscall.Errno
+}
+
+func decodeReply(d decoder) (r reply, isReply bool) {
+	r.xid, isReply, r.result = d.word(), d.word() == 1, -1
 	accepted := d.word() == 0
 	_, _ = d.word(), d.opaque() // verifier
-	return xid, isReply, accepted && d.word() == 0 && len(d) >= 4 && int32(d.word()) >= 0
+	if accepted && d.word() == 0 && len(d) >= 4 {
+		r.result, r.errno = int32(d.word()), syscall.Errno(d.word())
+	}
+	return r, isReply
 }

@@ -4,47 +4,86 @@ import (
 	"bufio"
 	"encoding/binary"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 )
 
 // spliceBuffer is the size of GlusterFS's usual reads and writes.
 const spliceBuffer = 128 << 10
 
-// splice copies between a client and a brick, and closes neither. It calls accepted once the brick has
-// accepted the client, and failed when a direction ends.
-func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, failed, accepted func()) {
+// spliceEvents are called by splice.
+type spliceEvents struct {
+	// accepted is called once the brick has accepted the client, and failed when a direction ends.
+	accepted, failed func()
+	// refused is called before the client learns that the brick could not store a change. If it returns
+	// false, the client never does.
+	refused func() bool
+}
+
+// splice copies between a client and a brick, and closes neither.
+func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, on spliceEvents) {
 	var login atomic.Int64 // the id of the call that ends the handshake
+	var writes pendingWrites
 	login.Store(-1)
 	copying.Go(func() {
-		defer failed()
-		inspect := func(c call) {
+		defer on.failed()
+		copyRecords(brick, client, func(record decoder) bool {
+			c := decodeCall(record)
 			if c.program == handshakeProgram && c.procedure == procSetVolume {
 				login.Store(int64(c.xid))
 			}
+			writes.add(c)
 			reopenForWriting(c)
-		}
-		for calls := bufio.NewReaderSize(client, spliceBuffer); copyCall(brick, calls, inspect) == nil; {
-		}
+			return true
+		})
 	})
 	copying.Go(func() {
-		defer failed()
+		defer on.failed()
 		for done := false; !done; {
 			record, err := readRecord(brick)
-			xid, isReply, succeeded := decodeReply(record)
-			done = isReply && int64(xid) == login.Load()
-			if err != nil || done && !succeeded || writeRecord(client, record) != nil {
+			r, isReply := decodeReply(record)
+			done = isReply && int64(r.xid) == login.Load()
+			if err != nil || done && r.result < 0 || writeRecord(client, record) != nil {
 				return
 			}
 		}
-		accepted()
-		// The wrappers hide the connections' own ways to copy, whose buffers are small.
-		_, _ = io.CopyBuffer(struct{ io.Writer }{client}, struct{ io.Reader }{brick}, make([]byte, spliceBuffer))
+		on.accepted()
+		copyRecords(client, brick, func(record decoder) bool {
+			r, isReply := decodeReply(record)
+			return !isReply || !writes.refusedBy(r) || on.refused()
+		})
 	})
 }
 
-// copyCall copies one record of any length, after inspect has seen its beginning and may have changed it.
-func copyCall(to io.Writer, from *bufio.Reader, inspect func(call)) error {
+// pendingWrites has the sizes of the writes that await their replies, by the calls' ids.
+type pendingWrites struct{ sizes sync.Map }
+
+func (p *pendingWrites) add(c call) {
+	if c.program == fileProgram && c.procedure == procWrite {
+		c.arguments.take(16 + 8 + 8) // the file's id, its descriptor and the offset
+		p.sizes.Store(c.xid, int32(c.arguments.word()))
+	}
+}
+
+// refusedBy reports whether a reply says that a write was not stored whole, or that the storage has refused
+// another change.
+func (p *pendingWrites) refusedBy(r reply) bool {
+	if size, isWrite := p.sizes.LoadAndDelete(r.xid); isWrite {
+		return r.result < size.(int32)
+	}
+	return r.result < 0 && slices.Contains([]syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS}, r.errno)
+}
+
+// copyRecords copies until an error, or until admit returns false.
+func copyRecords(to io.Writer, from io.Reader, admit func(beginning decoder) bool) {
+	for records := bufio.NewReaderSize(from, spliceBuffer); copyRecord(to, records, admit) == nil; {
+	}
+}
+
+// copyRecord copies one record of any length, after admit has seen its beginning and may have changed it.
+func copyRecord(to io.Writer, from *bufio.Reader, admit func(beginning decoder) bool) error {
 	mark, err := from.Peek(4)
 	if err != nil {
 		return err
@@ -54,7 +93,10 @@ func copyCall(to io.Writer, from *bufio.Reader, inspect func(call)) error {
 	if err != nil {
 		return err
 	}
-	for inspect(decodeCall(beginning[4:])); left > 0; {
+	if !admit(beginning[4:]) {
+		return io.ErrClosedPipe
+	}
+	for left > 0 {
 		if _, err := from.Peek(1); err != nil {
 			return err
 		}

@@ -23,6 +23,17 @@ type Target struct {
 	Dataset string `json:"dataset"`
 	// Replica is the id of a replica in place, whose dataset is not named after it.
 	Replica string `json:"replica,omitempty"`
+	// Container is set for the share of a group whose root is a container.
+	Container Container `json:"container,omitzero"`
+}
+
+// Container describes the datasets that are fenced with a group although they are no members yet.
+type Container struct {
+	Root string `json:"root"`
+	// Exclude has the group's patterns, one on each line.
+	Exclude string `json:"exclude,omitempty"`
+	// Since is when the group came to this host, in seconds since 1970. Older datasets are left alone.
+	Since int64 `json:"since"`
 }
 
 // Armed is a target and the time, on the BootTime clock, at which the right to write it ends.

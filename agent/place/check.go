@@ -85,10 +85,12 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 	held, known := s.Of(p.Dataset)
 	consent, byRoot := allowed[p.Dataset]
 	if p.Tree != "" {
-		if consent, err = s.treeConsent(p, allowed, cmp.Or(p.Path, f.mountpoint), consent); err != nil {
+		// A dataset that does not exist yet has no files of others. It is checked like a single new copy.
+		if below, err := s.treeConsent(p, allowed, cmp.Or(p.Path, f.mountpoint), consent); err == nil {
+			consent, byRoot = below, true
+		} else if f.exists || s.cfg.OnlyAllowed {
 			return f, err
 		}
-		byRoot = true
 	}
 	// The mountpoint that the dataset has or inherits counts too, since it can be mounted there.
 	dirs := []string{p.Path, cmp.Or(f.top, f.mountpoint)}

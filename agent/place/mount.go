@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -109,45 +109,64 @@ func (s *Store) mount(ctx context.Context, r Record) error {
 	if err != nil {
 		return err
 	}
-	// At boot ZFS mounts the datasets below it that are no members. The member would hide them.
+	if err := s.mountBeneath(ctx, r, r.Nested || len(above) > 0, list); err != nil {
+		return err
+	}
+	return s.mountAutomatic(ctx, r, list[1:])
+}
+
+// mountAutomatic mounts the datasets below a member that ZFS would have mounted at boot, if the member had been
+// mounted then. A member with canmount=on is one of them: it is being given back, and its worker may be done.
+func (s *Store) mountAutomatic(ctx context.Context, r Record, below []zfs.Dataset) (err error) {
 	members := s.byDataset()
+	for i, d := range below {
+		if d.CanMount != "on" {
+			continue
+		}
+		delete(members, d.Name)
+		if !d.Mounted && d.Mountpoint != "" && (!d.Encrypted || d.KeyLoaded) && nearest(members, d.Name) == r.Dataset {
+			err = errors.Join(err, s.mountBeneath(ctx, Record{Place: Place{Dataset: d.Name, Path: d.Mountpoint, Nested: true}}, true, below[i:]))
+		}
+	}
+	return err
+}
+
+// mountBeneath mounts list[0], the dataset of r. It first unmounts the listed datasets inside its mountpoint,
+// which would block the mount or be hidden by it: at boot ZFS mounts those that are no members, and zfs-fuse
+// mounts children after their parent's remount has failed. Members are mounted again by their workers.
+func (s *Store) mountBeneath(ctx context.Context, r Record, nested bool, list []zfs.Dataset) error {
 	for i := len(list) - 1; i > 0 && !list[0].Mounted; i-- {
-		if d := &list[i]; d.Mounted && !members[d.Name] && strings.HasPrefix(d.Mountpoint, r.mountpoint()+"/") {
+		if d := &list[i]; d.Mounted && strings.HasPrefix(d.Mountpoint, r.mountpoint()+"/") {
 			if err := s.cfg.Engine.Unmount(ctx, d.Name, false); err != nil {
 				return err
 			}
 			d.Mounted = false
 		}
 	}
-	nested := r.Nested || len(above) > 0
-	if !nested && !list[0].Mounted && !s.cfg.NoPaths {
-		s.sweepBelow(r)
+	if !list[0].Mounted && !s.cfg.NoPaths {
+		s.sweepBelow(r, nested)
 	}
-	if err := s.mountDataset(ctx, r.Dataset, nested); err != nil {
-		return err
-	}
-	// ZFS would have mounted these at boot, if the member had been mounted then.
-	for _, d := range list[1:] {
-		if !d.Mounted && d.CanMount == "on" && d.Mountpoint != "" && (!d.Encrypted || d.KeyLoaded) && nearest(members, d.Name) == r.Dataset {
-			err = errors.Join(err, s.mountDataset(ctx, d.Name, true))
-		}
-	}
-	return err
+	return s.mountDataset(ctx, r.Dataset, nested)
 }
 
 // sweepBelow removes the empty directories inside the mountpoint of a record. ZFS leaves them when it
 // mounts a child by itself, and zfs-fuse then refuses to mount the parent.
-func (s *Store) sweepBelow(r Record) {
-	var outside, inside syscall.Stat_t
-	var dirs []string
-	top := r.mountpoint()
-	if syscall.Stat(path.Dir(top), &outside) != nil {
+func (s *Store) sweepBelow(r Record, nested bool) {
+	top, err := os.OpenRoot(r.mountpoint())
+	if err != nil {
 		return
 	}
-	_ = filepath.WalkDir(top, func(dir string, e fs.DirEntry, err error) error { // the mount reports the remains
-		if err != nil || !e.IsDir() || syscall.Lstat(dir, &inside) != nil || inside.Dev != outside.Dev {
+	defer top.Close() //nolint:errcheck // it was not written
+	var outside syscall.Stat_t
+	if syscall.Stat(path.Dir(top.Name()), &outside) != nil || nested && !isAtItsName(top) {
+		return
+	}
+	var dirs []string
+	_ = fs.WalkDir(top.FS(), ".", func(dir string, e fs.DirEntry, err error) error { // the mount reports the remains
+		info, unseen := top.Lstat(dir)
+		if err != nil || unseen != nil || !e.IsDir() || info.Sys().(*syscall.Stat_t).Dev != outside.Dev {
 			dirs = nil
-			return filepath.SkipAll
+			return fs.SkipAll
 		}
 		dirs = append(dirs, dir)
 		return nil
@@ -156,9 +175,20 @@ func (s *Store) sweepBelow(r Record) {
 		s.reseal(r, Record{})
 		defer s.reseal(Record{}, r)
 		for _, dir := range slices.Backward(dirs[1:]) {
-			_ = syscall.Rmdir(dir)
+			_ = top.Remove(dir)
 		}
 	}
+}
+
+// isAtItsName reports whether a directory was reached without a link, which a client may have planted.
+func isAtItsName(dir *os.Root) bool {
+	f, err := dir.Open(".")
+	if err != nil {
+		return false
+	}
+	defer f.Close() //nolint:errcheck // it was not written
+	at, err := os.Readlink(fmt.Sprint("/proc/self/fd/", f.Fd()))
+	return err == nil && at == dir.Name()
 }
 
 func (s *Store) byDataset() map[string]bool {

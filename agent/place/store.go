@@ -271,3 +271,14 @@ func Allow(dir, dataset, mountpoint string, tree bool) error {
 	}
 	return save(file, all)
 }
+
+// Disallow takes back Allow for a tree.
+func Disallow(dir, dataset string) error {
+	file := filepath.Join(dir, allowedFile)
+	all, err := load[string](file)
+	if err != nil {
+		return err
+	}
+	delete(all, dataset+"/")
+	return save(file, all)
+}

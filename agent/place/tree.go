@@ -22,7 +22,8 @@ type Op string
 const (
 	// CheckTree returns a Refusal unless root has handed the tree at Place.Dataset over.
 	CheckTree Op = "check"
-	// Mount mounts a member once those above it are mounted, and then the datasets below it that are no members.
+	// Mount mounts a member once those above it are mounted, and then the datasets below it that have canmount=on.
+	// It first unmounts the descendants that the member would hide, other members included.
 	Mount Op = "mount"
 	// Replay mounts and unmounts a member, also while those above it are not mounted.
 	Replay Op = "replay"
@@ -84,10 +85,8 @@ func (s *Store) enclosing(p Place, dir string) []Record {
 // treeConsent returns the directory below which root allows the mounts of p's tree, unless root has allowed
 // one for the dataset itself. It refuses a tree that an agent without root was not given.
 func (s *Store) treeConsent(p Place, allowed map[string]string, dir, own string) (string, error) {
-	for name := p.Dataset; name != "."; name = path.Dir(name) {
-		if below, ok := allowed[name+"/"]; ok {
-			return cmp.Or(own, below), nil
-		}
+	if below := handed(allowed, p.Dataset); below != "" {
+		return cmp.Or(own, below), nil
 	}
 	// The root of a tree that was handed over may have been renamed since.
 	if !s.cfg.Unprivileged || s.records()[p.Replica].Tree == p.Tree || slices.ContainsFunc(s.fellows(p), func(r Record) bool { return within(p.Dataset, r.Dataset) }) {
@@ -95,6 +94,22 @@ func (s *Store) treeConsent(p Place, allowed map[string]string, dir, own string)
 	}
 	return "", refusef("root has not handed the tree %s to tarn: if that is right, run on this host as root: tarn allow-dataset -r %s %s",
 		p.Dataset, display.ShellWord(p.Dataset), display.ShellWord(cmp.Or(dir, "/"+p.Dataset)))
+}
+
+// handed returns the directory of the allowed tree that contains a dataset, or "".
+func handed(allowed map[string]string, dataset string) string {
+	for name := dataset; name != "." && name != "/"; name = path.Dir(name) {
+		if below, ok := allowed[name+"/"]; ok {
+			return below
+		}
+	}
+	return ""
+}
+
+// Handed reports whether root has allowed, in the record in dir, a tree that contains the dataset.
+func Handed(dir, dataset string) bool {
+	allowed, _ := load[string](filepath.Join(dir, allowedFile)) // an unreadable record allows nothing
+	return handed(allowed, dataset) != ""
 }
 
 func (s *Store) checkTree(p Place) error {

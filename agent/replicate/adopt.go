@@ -62,6 +62,10 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if WasFenced(d) {
+		before.mounted = true
+		delete(before.props, zfs.PropReadOnly)
+	}
 	if earlier, err := parseWas(local(d, markWas)); err == nil && local(d, markWas) != "" && w.s.inPlace() {
 		before = earlier
 	} else if w.s.adoptsOrphan() && !w.s.inPlace() && before.props[zfs.PropMountpoint] == "" {

@@ -131,3 +131,72 @@ func TestDroppedHalfIsTold(t *testing.T) {
 		t.Errorf("%v, %d bytes told", err, b.heard("discarded role"))
 	}
 }
+
+// unloggedHead lets b receive a user's snapshot that the Raft log does not have as its head, and go away.
+func unloggedHead(t *testing.T, on maker) (c *cluster, a, b *testHost, logged uint64) {
+	c, a, b = pairOn(t, on)
+	a.write("logged\n")
+	c.until("in sync", inSync(a, b))
+	logged = b.head()
+	as := a.activeWithPeerAt(logged)
+	as.Snapshots = []*tarnv1.WantedSnapshot{{SnapshotId: "s"}}
+	a.assign(as)
+	c.until("the copy has the user's snapshot", func() bool {
+		return zfs.History(b.snapshots(b.dataset())).Newest().Name == naming.UserPrefix+"s" && inSync(a, b)()
+	})
+	b.kill()
+	return c, a, b, logged
+}
+
+func (h *testHost) activeWithPeerAt(head uint64) *tarnv1.Assignment {
+	as := h.active(1)
+	as.Peers[0].HeadGuid, as.ProtectedGuids = head, []uint64{head}
+	return as
+}
+
+// snapshotAgain writes, and waits for the snapshot of that.
+func (h *testHost) snapshotAgain(round int) {
+	before := zfs.History(h.snapshots(h.dataset())).Newest().GUID
+	h.rewrite(round, 64)
+	h.c.until("in a snapshot", func() bool { return zfs.History(h.snapshots(h.dataset())).Newest().GUID != before })
+}
+
+func (c *cluster) returnsWithoutDiverging(a, b *testHost) {
+	b.start()
+	c.until("in sync again", inSync(a, b))
+	if aside := b.report().GetDivergentCopies(); len(aside) != 0 {
+		c.t.Errorf("copies put aside: %v", aside)
+	}
+}
+
+func TestAbsentCopyContinuesFromADeletedSnapshot(t *testing.T) {
+	everywhere(t, func(t *testing.T, on maker) {
+		c, a, b, logged := unloggedHead(t, on)
+		a.snapshotAgain(0)
+		as := a.activeWithPeerAt(logged)
+		as.RemovedSnapshots = []*tarnv1.WantedSnapshot{{SnapshotId: "s", Guid: b.head()}}
+		a.assign(as)
+		c.until("removed", func() bool { s := a.report().GetSnapshots(); return len(s) == 1 && s[0].GetRemoved() })
+		c.returnsWithoutDiverging(a, b)
+	})
+}
+
+func TestAbsentCopyContinuesAfterARestartOfItsSource(t *testing.T) {
+	everywhere(t, func(t *testing.T, on maker) {
+		c, a, b := pairOn(t, on)
+		a.write("logged\n")
+		c.until("in sync", inSync(a, b))
+		a.assign(a.activeWithPeerAt(b.head()))
+		a.snapshotAgain(0)
+		c.until("in sync", inSync(a, b))
+		b.kill()
+		a.kill()
+		a.start()
+		c.until("writable", func() bool { return a.report().GetWritable() })
+		for round := range 2 * pruneAfter {
+			a.snapshotAgain(1 + round)
+		}
+		c.until("retention has run", func() bool { return len(zfs.History(a.snapshots(a.dataset())).Snapshots()) < 2*pruneAfter })
+		c.returnsWithoutDiverging(a, b)
+	})
+}

@@ -24,6 +24,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
+	"tarn/zfs/zfstest/realzfs"
 )
 
 // rig is two agents, as far as replication goes, with many shares from the first
@@ -50,6 +51,7 @@ type rigHost struct {
 	survey   *retention.Survey
 	cadence  *cadence.Cadence
 	workers  map[string]*Worker
+	assigned map[string]*tarnv1.Assignment
 	lease    *testLease
 	tls      *identity.Material
 	listener net.Listener
@@ -97,6 +99,7 @@ func (h *rigHost) root() string { return h.pool + "/" + testBase }
 func (r *rig) newHost(ca *identity.CA, open storage) *rigHost {
 	b := r.b
 	h := &rigHost{id: uuid.NewString(), workers: map[string]*Worker{}, lease: &testLease{changed: make(chan struct{}), epoch: 1}, board: stream.NewBoard()}
+	h.assigned = map[string]*tarnv1.Assignment{}
 	log := slog.New(slog.DiscardHandler)
 	var err error
 	h.fs, h.pool = open(b)
@@ -111,7 +114,11 @@ func (r *rig) newHost(ca *identity.CA, open storage) *rigHost {
 	bench(b, err)
 	h.feed, err = stream.NewFeed(stream.FeedConfig{Client: h.client, Logger: log})
 	bench(b, err)
-	h.cadence, err = cadence.New(cadence.Config{Engine: h.fs, Root: h.root(), Board: h.board, Logger: log})
+	rounds := cadence.Config{Engine: h.fs, Root: h.root(), Board: h.board, Logger: log}
+	if host, real := h.fs.(*zfs.Host); real && realzfs.Kernel() {
+		rounds.Sync = func(ctx context.Context) error { return host.Sync(ctx, h.pool) }
+	}
+	h.cadence, err = cadence.New(rounds)
 	bench(b, err)
 	h.survey = retention.NewSurvey(h.fs, h.root())
 	h.server, err = stream.NewServer(stream.Config{
@@ -171,7 +178,7 @@ func (r *rig) worker(ctx context.Context, g *errgroup.Group, h *rigHost, as *tar
 		Publish: func(*tarnv1.ReplicaReport) { r.poke() }, Hooks: Hooks{Phase: r.phase}, Logger: slog.New(slog.DiscardHandler),
 	})
 	bench(r.b, err)
-	h.workers[as.GetReplicaId()], as.Keep = w, r.keep
+	h.workers[as.GetReplicaId()], h.assigned[as.GetReplicaId()], as.Keep = w, as, r.keep
 	w.Assign(as)
 	g.Go(func() error { return w.Run(ctx) })
 }

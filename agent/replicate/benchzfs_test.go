@@ -213,6 +213,33 @@ func BenchmarkZFSRound(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
+// BenchmarkZFSTree is a round of many datasets of which five have changed, beside the tools that are installed.
+func BenchmarkZFSTree(b *testing.B) {
+	const changed = 5
+	var count spawns
+	r := newRig(b, count.onPools, benchShares(b))
+	peers := r.peers(len(r.replica))
+	r.run(time.Hour)
+	r.await(nil)
+	r.replica = r.replica[:changed]
+	took := map[string][]time.Duration{}
+	for b.Loop() {
+		r.fill(r.shares())
+		before := r.heads()
+		took["tarn"] = append(took["tarn"], timed(func() { r.round(before) }))
+		for _, p := range peers {
+			r.fill(p.datasets[:changed])
+			took[p.name] = append(took[p.name], timed(func() { p.round(b) }))
+			p.check(b)
+		}
+	}
+	for name, list := range took {
+		b.ReportMetric(median(list).Seconds()*1000, name+"-ms")
+		b.ReportMetric(median(list).Seconds()/median(took["tarn"]).Seconds(), name+"-x-tarn")
+	}
+	b.ReportMetric(0, "ns/op")
+}
+
 // BenchmarkZFSHistory is the round of BenchmarkZFSRound without a retention policy, and with 150
 // snapshots in each share. The mean includes the rounds in which retention runs.
 func BenchmarkZFSHistory(b *testing.B) {

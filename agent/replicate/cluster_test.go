@@ -49,6 +49,9 @@ type cluster struct {
 
 // testHost is one agent as far as replication goes.
 type testHost struct {
+	// staleGrant, if set, is served instead of the worker's, as if the worker had not looked again yet.
+	staleGrant atomic.Pointer[stream.Grant]
+
 	c       *cluster
 	id      string
 	replica string
@@ -234,12 +237,12 @@ func (h *testHost) second(replica string) *testHost {
 }
 
 // settle is the server's, which is made after the worker.
-func (h *testHost) settle(ctx context.Context, replica string, versions []zfs.Version) (bool, error) {
+func (h *testHost) settle(ctx context.Context, replica string, versions []zfs.Version, guesses map[string][]zfs.Version) (bool, error) {
 	srv := h.server.Load()
 	if srv == nil {
 		return false, nil
 	}
-	return srv.Settle(ctx, replica, versions)
+	return srv.Settle(ctx, replica, versions, guesses)
 }
 
 func (h *testHost) newServer(worker *Worker, log *slog.Logger) (*stream.Server, error) {
@@ -253,6 +256,9 @@ func (h *testHost) newServer(worker *Worker, log *slog.Logger) (*stream.Server, 
 		Authorize: func(peer, share, replica string) (stream.Grant, error) {
 			if share != h.c.share || replica != h.replica {
 				return stream.Grant{}, stream.ErrDenied
+			}
+			if stale := h.staleGrant.Load(); stale != nil {
+				return *stale, nil
 			}
 			return worker.Grant(peer)
 		},

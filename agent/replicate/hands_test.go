@@ -38,7 +38,7 @@ func copiesAreKeptMountable(t *testing.T, on maker) {
 		})
 	}
 	c.must(b.fs.Mount(t.Context(), b.dataset()))
-	c.must(b.fs.Unmount(t.Context(), b.dataset(), false))
+	c.must(unmountWhenFree(t.Context(), b.fs, b.dataset()))
 }
 
 func TestTakesOverWhatHasNoMountpoint(t *testing.T)      { plainly(t, takesOverWhatHasNoMountpoint) }

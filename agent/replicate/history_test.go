@@ -125,8 +125,10 @@ func otherToolsRunOnBothHosts(t *testing.T, on maker) {
 		}
 	}
 	keepOnCopy(a, b, nil)
-	a.states(5)
-	c.until("in sync", inSync(a, b))
+	for range 5 { // one by one, because a copy without a history skips the states that it has missed
+		a.states(1)
+		c.until("in sync", inSync(a, b))
+	}
 	b.kill() // retention runs at the start
 	b.start()
 	c.until("the copy prunes the snapshots that tarn brought", func() bool {

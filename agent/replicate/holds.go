@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -67,7 +69,52 @@ func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 	if w.cfg.Settle == nil {
 		return false, nil
 	}
-	return w.cfg.Settle(ctx, w.cfg.ReplicaID, w.s.f.versions)
+	var guesses map[string][]zfs.Version
+	if !w.guessed {
+		guesses = w.s.unloggedHeads()
+	}
+	changed, err := w.cfg.Settle(ctx, w.cfg.ReplicaID, w.s.f.versions, guesses)
+	w.guessed = (w.guessed || err == nil) && !w.s.following() // a promoted replica knows no steps either
+	return changed, err
+}
+
+// unloggedFor limits the time in which the snapshots were taken that a peer has received after its head
+// in the Raft log. It is twice the interval of the control plane's checkpoints.
+const unloggedFor = 2 * time.Minute
+
+// unloggedHeads returns, by peer, the snapshots that it may have received without the Raft log saying so.
+func (s *state) unloggedHeads() map[string][]zfs.Version {
+	heads := map[string][]zfs.Version{}
+	for _, p := range s.a.GetPeers() {
+		logged, ok := s.loggedHead(p)
+		next := slices.IndexFunc(s.f.versions, func(v zfs.Version) bool { return v.CreateTXG > logged.CreateTXG })
+		if !ok || next < 0 {
+			continue
+		}
+		later := s.f.versions[next:]
+		heads[p.GetReplicaId()] = slices.DeleteFunc(later.Snapshots(), func(v zfs.Version) bool {
+			return v.Creation.Sub(later[0].Creation) > unloggedFor || naming.IsForeign(v.Name)
+		})
+	}
+	return heads
+}
+
+// loggedHead returns the snapshot or bookmark that the Raft log has as a peer's head.
+func (s *state) loggedHead(p *tarnv1.Peer) (zfs.Version, bool) {
+	for _, v := range s.f.versions {
+		if uint64(v.GUID) == p.GetHeadGuid() {
+			return v, true
+		}
+	}
+	return zfs.Version{}, false
+}
+
+// mayBePeersHead reports whether a peer is not known to have a snapshot newer than v.
+func (s *state) mayBePeersHead(v zfs.Version) bool {
+	return slices.ContainsFunc(s.a.GetPeers(), func(p *tarnv1.Peer) bool {
+		logged, ok := s.loggedHead(p)
+		return !ok || logged.CreateTXG <= v.CreateTXG
+	})
 }
 
 // maxNoted limits the replica IDs in tarn:peers, because old ZFS versions allow 1 KiB per property.

@@ -139,7 +139,7 @@ func rejoinAfterCrash(t *testing.T, on maker, unsent string) {
 	if got, err := a.fs.Read(aside); err != nil || got != "one\n"+unsent+"synced\n" {
 		t.Errorf("kept aside: %q, %v", got, err)
 	}
-	check(t, a.fs.Unmount(t.Context(), aside, false))
+	check(t, unmountWhenFree(t.Context(), a.fs, aside))
 	if got, err := b.fs.Read(b.dataset()); err != nil || got != "one\n" {
 		t.Errorf("the new owner has %q, %v", got, err)
 	}

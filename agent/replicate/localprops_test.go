@@ -18,7 +18,7 @@ func propertiesSurviveARebase(t *testing.T, on maker) {
 	a.set(a.administered())
 	c.until("the copy has them", func() bool { _, exported := b.exported(); return b.has(a.administered())() && exported })
 	b.kill()
-	c.must(errors.Join(b.fs.Unmount(t.Context(), b.dataset(), false), b.fs.Set(t.Context(), b.dataset(), map[string]string{zfs.PropReadOnly: "off"}),
+	c.must(errors.Join(unmountWhenFree(t.Context(), b.fs, b.dataset()), b.fs.Set(t.Context(), b.dataset(), map[string]string{zfs.PropReadOnly: "off"}),
 		b.fs.Mount(t.Context(), b.dataset())))
 	b.write("by hand\n")
 	c.must(b.fs.Snapshot(t.Context(), b.dataset()+"@by-hand"))

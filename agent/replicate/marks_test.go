@@ -20,7 +20,7 @@ func TestMarksAreAllListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	others := []string{properties.Mark, Exclude}
+	others := []string{properties.Mark, Exclude, MarkFenced}
 	found := len(others)
 	for _, name := range others {
 		if !slices.Contains(Marks(), name) {

@@ -45,6 +45,9 @@ const (
 // against a pattern (off). It is inherited, and is no mark.
 const Exclude = "tarn:exclude"
 
+// MarkFenced is on a dataset that was fenced with its group before it could become a member.
+const MarkFenced = "tarn:fenced"
+
 // Marks of an adopted dataset.
 const (
 	// markFrom is its former full name, and markWas its former state, encoded by was.String.
@@ -58,7 +61,7 @@ const (
 // Marks returns the names of the user properties that this package reads.
 func Marks() []string {
 	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot,
-		markReceived, markPlace, markTree, Exclude, properties.Mark}
+		markReceived, markPlace, markTree, Exclude, MarkFenced, properties.Mark}
 }
 
 // Values of tarn:role.
@@ -148,3 +151,6 @@ func (m marks) rebase() (common zfs.GUID, ok bool) {
 	n, err := strconv.ParseUint(rest, 10, 64)
 	return zfs.GUID(n), err == nil
 }
+
+// Owner returns the ids of the share and the replica that a dataset is marked with, or "".
+func Owner(d zfs.Dataset) (share, replica string) { return local(d, markShare), local(d, markReplica) }

@@ -95,10 +95,10 @@ func (w *Worker) lostMount(lasted time.Duration) {
 }
 
 // publishFinal publishes the final snapshot of a demoted owner on the board, so that its secondaries
-// pull it. For any other replica it withdraws the board's entry.
+// pull it, and likewise the head of an off-site replica in a recovery. For any other replica it withdraws the board's entry.
 func (w *Worker) publishFinal() {
 	a, n := w.s.a, w.s.head()
-	if !w.s.acked() || n.GUID == 0 {
+	if !w.s.acked() && !w.s.inRecovery() || n.GUID == 0 {
 		w.cfg.Board.Withdraw(w.cfg.ReplicaID)
 		return
 	}

@@ -243,8 +243,13 @@ func (w *Worker) checkIdentity(ctx context.Context) error {
 	if !w.s.inPlace() {
 		return nil
 	}
-	marked, err := w.cfg.Engine.Get(ctx, w.l.place, markReplica)
-	if err == nil && marked[markReplica].Value != w.l.replica {
+	return w.checkName(ctx, w.l.place)
+}
+
+// checkName fails unless the dataset of that name is the replica's. Any goroutine may call it.
+func (w *Worker) checkName(ctx context.Context, name string) error {
+	marked, err := w.cfg.Engine.Get(ctx, name, markReplica)
+	if err == nil && marked[markReplica].Value != w.cfg.ReplicaID {
 		return errReplaced
 	}
 	return err

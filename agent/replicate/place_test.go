@@ -178,6 +178,27 @@ func TestRenamedInPlaceIsFollowed(t *testing.T) {
 	}
 }
 
+// The copy pulls before the owner's worker has noticed that another dataset has taken its name.
+func TestCopyIsNotComparedWithAnotherDatasetOfTheSameName(t *testing.T) {
+	c, a, b := pairInPlace(t, inMemory)
+	established := manages(a.active(1), foreignName)
+	established.Established = true
+	a.assign(established)
+	b.kill()
+	head := a.report().GetHeadGuid()
+	a.write("new\n")
+	c.until("a snapshot", func() bool { return a.report().GetHeadGuid() != head })
+	grant, err := a.worker.Grant(b.id)
+	c.must(errors.Join(err, a.fs.Unmount(t.Context(), foreignName, false), a.fs.Rename(t.Context(), foreignName, testPool+"/new name")))
+	a.foreign(foreignName)
+	a.staleGrant.Store(&grant)
+	b.start()
+	c.until("a pull", func() bool { return b.report().GetError() != nil || b.heard("full") > 1 })
+	if aside := b.report().GetDivergentCopies(); len(aside) > 0 || b.heard("full") != 1 || b.report().GetHeadGuid() != head {
+		t.Errorf("the copy took the steps %v, and has put aside %v: %v", b.steps, aside, b.report())
+	}
+}
+
 // TestUnmountedInPlaceIsLeftAlone: a mount or a snapshot would make a running zfs destroy -r fail.
 func TestUnmountedInPlaceIsLeftAlone(t *testing.T) {
 	c, a, _ := pairInPlace(t, inMemory)
@@ -273,9 +294,13 @@ func TestInPlaceOnZFS(t *testing.T) {
 		return err == nil && slices.ContainsFunc(versions, func(v zfs.Version) bool { return naming.CursorOwner(v) == b.replica })
 	})
 	c.must(open.Close())
-	if out, err := exec.Command("zfs", "destroy", "-r", name).CombinedOutput(); err != nil {
-		t.Errorf("zfs destroy -r: %v: %s", err, out)
-	}
+	c.until("zfs destroy -r works", func() bool { // a hold would stay, but a running zfs send ends
+		out, err := exec.Command("zfs", "destroy", "-r", name).CombinedOutput()
+		if err != nil {
+			t.Logf("zfs destroy -r: %v: %s", err, out)
+		}
+		return err == nil
+	})
 }
 
 func TestMountsAtBoot(t *testing.T) {

@@ -5,10 +5,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -25,6 +27,15 @@ type poolStorage struct {
 	// encrypts its shares, under a key that every host has in keyFile.
 	encrypts bool
 	keyFile  string
+	// receiving keeps Read, which may mount and unmount, away from receives. zfs-fuse dies of a
+	// segmentation fault if a dataset is mounted or unmounted while a receive swaps it in.
+	receiving sync.RWMutex
+}
+
+func (p *poolStorage) Receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Reader) error {
+	p.receiving.RLock()
+	defer p.receiving.RUnlock()
+	return p.Host.Receive(ctx, req, stream)
 }
 
 // onSealedPools is onPools for encrypted shares.
@@ -46,7 +57,9 @@ func onPools(t *testing.T, _ int) testStorage {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Create(t.Context(), pool.Name+"/"+testBase, map[string]string{zfs.PropCanMount: off, zfs.PropReadOnly: on}, true); err != nil {
+	// With access times, each look at a share's file could cause another snapshot.
+	props := map[string]string{zfs.PropCanMount: off, zfs.PropReadOnly: on, zfs.PropATime: off}
+	if err := h.Create(t.Context(), pool.Name+"/"+testBase, props, true); err != nil {
 		t.Fatal(err)
 	}
 	return &poolStorage{Host: h, pool: pool}
@@ -163,6 +176,8 @@ func (p *poolStorage) Read(dataset string) (string, error) {
 			return "", err
 		}
 	}
+	p.receiving.Lock()
+	defer p.receiving.Unlock()
 	return readShare(p.Host, dataset)
 }
 

@@ -34,6 +34,9 @@ func (w *Worker) handlePull(r pullResult) {
 		w.recordReceived(r)
 	}
 	w.s.wantPull = w.s.wantPull || r.step.Behind > 1 || r.staging
+	if r.step.Behind <= 1 && !r.staging {
+		w.endTurn(!r.step.UpToDate())
+	}
 	w.updateLag(r)
 	if !w.s.wantPull {
 		w.s.caughtUp = true

@@ -29,7 +29,7 @@ func (w *Worker) retire(ctx context.Context) error {
 			errs = append(errs, w.releaseSnapshot(ctx, v, r))
 			continue
 		}
-		base := v.GUID == newest && w.s.a.GetMirror() == nil || v.UserRefs > 0 || protected[v.GUID]
+		base := w.s.a.GetMirror() == nil && (v.GUID == newest || w.s.mayBePeersHead(v)) || v.UserRefs > 0 || protected[v.GUID]
 		errs = append(errs, w.retireOne(ctx, v, r.GetSnapshotId(), base))
 	}
 	return errors.Join(errs...)

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -18,9 +19,15 @@ func (h *testHost) tellsRenamed(now string) func() bool {
 	}
 }
 
+// rename renames a dataset, and tries again while a receive keeps it busy.
 func (h *testHost) rename(from, to string) {
 	h.c.t.Helper()
-	h.c.must(h.fs.Rename(h.c.t.Context(), from, to))
+	var err error
+	h.c.until(from+" is not busy", func() bool {
+		err = h.fs.Rename(h.c.t.Context(), from, to)
+		return !errors.Is(err, zfs.ErrBusy)
+	})
+	h.c.must(err)
 }
 
 // absent fails the test if there is anything under the replica's name, or on its way.
@@ -42,8 +49,9 @@ func renamedCopy(t *testing.T, on maker) {
 	c, a, b := pairOn(t, on)
 	a.write("one\n")
 	c.until("in sync", inSync(a, b))
-	head, away := b.head(), b.pool+"/kept"
+	away := b.pool + "/kept"
 	b.rename(b.dataset(), away)
+	head := zfs.History(b.snapshots(away)).Newest().GUID
 	a.write("two\n")
 	c.until("the copy tells that it was renamed", b.tellsRenamed(away))
 	b.absent()
@@ -54,7 +62,7 @@ func renamedCopy(t *testing.T, on maker) {
 	b.start()
 	c.until("and after a restart", b.tellsRenamed(away))
 	b.absent()
-	if list := b.snapshots(away); len(list) == 0 || uint64(list[len(list)-1].GUID) != head {
+	if list := b.snapshots(away); len(list) == 0 || list[len(list)-1].GUID != head {
 		t.Errorf("the renamed dataset changed: %v, had %d", list, head)
 	}
 	b.rename(away, b.dataset())
@@ -100,9 +108,11 @@ func renamedPrimary(t *testing.T, on maker) {
 	a.start()
 	c.until("and after a restart", a.tellsRenamed(away))
 	a.absent()
-	if b.head() != copied || len(b.report().GetDivergentCopies()) != 0 {
+	// On zfs-fuse, one more snapshot of the same files may follow the first one that was in sync.
+	if _, has := b.held(copied); !has || len(b.report().GetDivergentCopies()) != 0 {
 		t.Errorf("the copy changed: %v", b.report())
 	}
+	c.reads(b, b.dataset(), "one\n")
 	a.rename(away, a.dataset())
 	c.until("writable when it is back", func() bool { return a.report().GetWritable() && a.report().GetError() == nil })
 	a.write("two\n")

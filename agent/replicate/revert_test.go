@@ -35,7 +35,10 @@ func crashesOfARevert(t *testing.T, on maker, points crashes) {
 		c, a, b := pairOn(t, on)
 		a.write("kept\n")
 		c.until("in sync", inSync(a, b))
-		kept := a.head()
+		// Retention could otherwise remove it before the host hears of the revert.
+		target := zfs.History(a.snapshots(a.dataset())).Newest()
+		c.must(a.fs.Hold(t.Context(), "wanted", target.FullName()))
+		kept := uint64(target.GUID)
 		a.write("later\n")
 		c.until("in sync again", func() bool { return a.head() != kept && inSync(a, b)() })
 		b.reverted(b.secondary(2, a), 2, kept, a)

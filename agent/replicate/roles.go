@@ -138,12 +138,13 @@ func secondaryRules(s *state) []rule {
 	}
 	if f.ds == nil {
 		return append(missingRules(s), []rule{
+			must(s.inRecovery(), do(doIdle)),
 			must(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 			must(s.unclaimed(), do(doClaim)),
 			must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
 			must(s.stagingUnusable(), do(doDropStaging)),
 			must(f.arrived != 0, do(doInstallStaging)),
-			may(!s.pulling, do(doPullStaging)),
+			may(s.mayPull(), do(doPullStaging)),
 		}...)
 	}
 	empty := f.versions.Newest().GUID == 0 && !s.pulling && f.ds.ResumeToken == ""
@@ -198,18 +199,18 @@ func followRules(s *state) []rule {
 		may(s.reachable() && !s.f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
 		may(!show && s.reachable(), do(doUnexport)),
 		may(!show && s.f.ds.Mounted || s.f.astray && !s.released, do(doUnmount)),
-		may(s.props.outdated, do(doAskProperties)),
+		may(s.props.outdated && !s.inRecovery(), do(doAskProperties)),
 		may(s.propertiesDue(), do(doProperties)),
 		may(show && s.confirmed && s.propertiesRead() && !s.f.ds.Mounted && !s.reachable(), do(doMount)),
 		may(show && s.confirmed && s.propertiesRead() && s.f.ds.Mounted && !s.exported(true), action{kind: doExport, readOnly: true}),
 		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
 		may(s.hasRemovedSnapshot(), do(doRetire)),
-		may(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
+		may(s.a.GetSource() == nil && !s.inRecovery(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 		// Do not receive on top of damaged data.
-		may(s.damage != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, s.damage)),
+		may(s.damage != nil && !s.inRecovery(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, s.damage)),
 		may(!s.pulling && s.flags != "" && (s.f.flags() == "" || s.flags == withoutCompression(s.f.flags())), do(doKeepFlags)),
 		must(s.tailInTheWay(), do(doClearTail)),
-		may(s.wantPull && !s.pulling, do(doPull)),
+		may(s.wantPull && s.mayPull(), do(doPull)),
 	}
 }
 

@@ -18,12 +18,24 @@ type administrator interface {
 	Rollback(ctx context.Context, snapshot string) error
 }
 
-// rollBack takes a dataset back to one of its snapshots, whoever holds the later ones.
+// rollBack takes a dataset back to one of its snapshots, even if later ones are held. It tries again if
+// a new snapshot is in the way: ZFS finishes a command that a killed agent had already issued.
 func rollBack(t *testing.T, h *testHost, to zfs.GUID) {
+	t.Helper()
+	h.c.until("the dataset is rolled back", func() bool {
+		err := h.fs.(administrator).Rollback(t.Context(), destroyAfter(t, h, to))
+		if err != nil {
+			t.Log(err)
+		}
+		return err == nil
+	})
+}
+
+// destroyAfter destroys the snapshots that follow the given one, and returns its full name.
+func destroyAfter(t *testing.T, h *testHost, to zfs.GUID) (target string) {
 	t.Helper()
 	admin := h.fs.(administrator)
 	later := false
-	target := ""
 	for _, s := range h.snapshots(h.dataset()) {
 		if s.GUID == to {
 			later, target = true, s.FullName()
@@ -42,7 +54,7 @@ func rollBack(t *testing.T, h *testHost, to zfs.GUID) {
 		}
 		check(t, admin.DestroySnapshots(t.Context(), h.dataset(), s.Name))
 	}
-	check(t, admin.Rollback(t.Context(), target))
+	return target
 }
 
 // An administrator rolls the active replica back. The copy is ahead then, and stays as it

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,7 @@ func (w *Worker) Run(ctx context.Context) error {
 // leave stops the running pull and unregisters the worker from the feed, the cadence and the board.
 func (w *Worker) leave() {
 	w.stopPull()
+	w.endTurn(false)
 	w.unfollow()
 	w.cfg.Cadence.Remove(w.cfg.ReplicaID)
 	w.cfg.Board.Withdraw(w.cfg.ReplicaID)
@@ -57,6 +59,7 @@ func (w *Worker) round(ctx context.Context) {
 		}
 		if err := w.refresh(ctx); err != nil {
 			w.failed(doIdle, err)
+			w.endTurn(false)
 			w.report()
 			return
 		}
@@ -68,7 +71,7 @@ func (w *Worker) round(ctx context.Context) {
 		}
 		w.updateNeighbours()
 		w.finishResync()
-		act := step(&w.s)
+		act := w.next()
 		if act.kind == doIdle || act.kind == doRefuse {
 			w.recordRefusal(act)
 			w.lookForUsers(ctx)
@@ -322,7 +325,7 @@ func (w *Worker) dropOldFailures(begun time.Time) {
 
 // sleepTime returns how long the worker may sleep unless an event wakes it.
 func (w *Worker) sleepTime(now time.Time) time.Duration {
-	wait := min(maintainEvery, w.untilKeyTry(now))
+	wait := min(maintainEvery, w.untilKeyTry(now), cmp.Or(w.s.rest, maintainEvery))
 	if w.obstructed() || w.early.untold != nil {
 		wait = min(wait, lookAgain)
 	}

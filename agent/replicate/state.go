@@ -11,6 +11,8 @@ import (
 
 // state is the complete input of step: the assignment, the facts, and the worker's memory.
 type state struct {
+	// rest is how long the next pull has to wait for its turn.
+	rest  time.Duration
 	a     *tarnv1.Assignment
 	l     layout
 	f     facts

@@ -124,7 +124,7 @@ func readShare(fs Engine, dataset string) (text string, err error) {
 		if err := fs.Mount(ctx, dataset); err != nil {
 			return "", err
 		}
-		defer func() { err = errors.Join(err, fs.Unmount(ctx, dataset, false)) }()
+		defer func() { err = errors.Join(err, unmountWhenFree(ctx, fs, dataset)) }()
 	}
 	if ds, err = fs.Dataset(ctx, dataset); err != nil {
 		return "", err
@@ -150,3 +150,14 @@ func (d *dirStorage) Peek(dataset string) (zfs.Dataset, []zfs.Version, bool) {
 func (h *testHost) fence(dataset string) { h.fs.Fence(dataset) }
 
 var _ testStorage = (*memzfs.Host)(nil)
+
+// unmountWhenFree repeats an unmount that finds the dataset busy. For one, a process that the test forks
+// while a file is open keeps that file open until it calls exec.
+func unmountWhenFree(ctx context.Context, fs Engine, dataset string) (err error) {
+	for range 20 {
+		if err = fs.Unmount(ctx, dataset, false); !errors.Is(err, zfs.ErrBusy) {
+			break
+		}
+	}
+	return err
+}

@@ -38,7 +38,8 @@ func TestQuotaOnTheTargetOnZFS(t *testing.T) {
 			return e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE && e.GetRetrying() &&
 				strings.Contains(e.GetMessage(), "zfs set quota=none "+b.root()+"`")
 		})
-		if readAll(t, b) != old || b.head() != head || len(b.report().GetDivergentCopies()) != 0 {
+		// On zfs-fuse, one more snapshot of the same files may follow the first one that was in sync.
+		if _, has := b.held(head); readAll(t, b) != old || !has || len(b.report().GetDivergentCopies()) != 0 {
 			t.Error("the copy changed though its receive failed")
 		}
 		c.must(realzfs.Zfs("set", zfs.PropQuota+"=none", b.root()))

@@ -30,6 +30,9 @@ func IsOn(value string) bool {
 	return slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(value))
 }
 
+// WasFenced reports whether a dataset is read-only and not mounted only because of a fence.
+func WasFenced(d zfs.Dataset) bool { return local(d, MarkFenced) != "" }
+
 // WasOwner reports whether a dataset's marks say that it was last the active replica.
 func WasOwner(d zfs.Dataset) bool {
 	return marksOf(d).role == rolePrimary || marksOf(d).role == roleFenced

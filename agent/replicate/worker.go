@@ -68,6 +68,11 @@ type Config struct {
 	Damage func(dataset string) error
 	// Crowded reports that the pool's last space is needed for its active replicas; optional.
 	Crowded func() bool
+	// AwaitParents returns how long a replica in place has to wait before it claims its name. It may be nil.
+	AwaitParents func(*tarnv1.Assignment) time.Duration
+	// Pace delays pulls, and Hold limits retention; both optional.
+	Pace Pace
+	Hold func() retention.Hold
 	// Hooks are optional.
 	Hooks Hooks
 	// Users lists the processes and clients that block an unmount, except tarn's own NFS servers.
@@ -88,7 +93,7 @@ type Config struct {
 	// Settle holds the snapshots that a replica's receivers need as bases, and reports whether it
 	// changed any hold. It is called before retention runs. It is optional; the agent passes the
 	// method of stream.Server.
-	Settle func(ctx context.Context, replicaID string, versions []zfs.Version) (changed bool, err error)
+	Settle func(ctx context.Context, replicaID string, versions []zfs.Version, guesses map[string][]zfs.Version) (changed bool, err error)
 	Logger *slog.Logger
 }
 
@@ -163,6 +168,7 @@ type Worker struct {
 	resync   resync
 	errorsOf map[string]string // by ID, errors of adopting or removing users' snapshots
 	pruned   pruned
+	guessed  bool      // Config.Settle has been told the unlogged heads
 	keySeen  time.Time // when the key's status was last read
 	ruleErrs []*tarnv1.RuleError
 	paths    []*tarnv1.ReportedExport
@@ -233,7 +239,7 @@ func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
-		NoHolds: w.l.place != "",
+		NoHolds: w.l.place != "", Hold: w.cfg.Hold,
 	})
 }
 
@@ -289,6 +295,9 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties, g.NoHolds = w.past, w.serveProperties, w.l.place != ""
+	if name := w.l.place; name != "" {
+		g.Verify = func(ctx context.Context) error { return w.checkName(ctx, name) }
+	}
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
 	}

@@ -37,6 +37,8 @@ type input struct {
 	// policy keeps further snapshots according to their age at the time now.
 	policy policy
 	now    time.Time
+	// hold is nil except on an off-site host.
+	hold *Hold
 	// awaited names a peer for each snapshot that its policy keeps and that it has not received.
 	awaited map[zfs.GUID]string
 	// clones lists the clones of each snapshot, by snapshot name. stuck holds the error of each
@@ -105,6 +107,7 @@ const (
 	whyDivergent = tarnv1.RetentionReason_RETENTION_REASON_DIVERGENT
 	whyStuck     = tarnv1.RetentionReason_RETENTION_REASON_STUCK
 	whyAwaited   = tarnv1.RetentionReason_RETENTION_REASON_AWAITED
+	whyHoldTime  = tarnv1.RetentionReason_RETENTION_REASON_HOLD_TIME
 )
 
 // decide returns the actions of a retention run: it releases obsolete holds, and destroys replication
@@ -124,11 +127,11 @@ func (in input) decide() (v verdict) {
 			marked[x.GUID] = true
 		}
 	}
-	aged, recent := in.policy.grid(snaps, in.now), in.recents(snaps)
+	aged, recent, held := in.policy.grid(snaps, in.now), in.recents(snaps), in.hold.first(snaps)
 	for i, s := range snaps {
 		n := need{newest: i == len(snaps)-1, recent: recent[s.GUID], base: in.protected[s.GUID] && !marked[s.GUID] || in.bookmarked[s.GUID]}
 		n.rule, n.aged = aged[s.GUID]
-		n.awaitedBy = in.awaited[s.GUID]
+		n.awaitedBy, n.holdTime = in.awaited[s.GUID], i >= held
 		in.judge(s, n, &v)
 	}
 	return v
@@ -149,9 +152,9 @@ func (in input) recents(snaps []zfs.Version) map[zfs.GUID]bool {
 
 // need holds tarn's own reasons to keep one snapshot.
 type need struct {
-	newest, recent, base, aged bool
-	rule                       int // index of the policy rule that keeps it, if aged is set
-	awaitedBy                  string
+	newest, recent, base, aged, holdTime bool
+	rule                                 int // index of the policy rule that keeps it, if aged is set
+	awaitedBy                            string
 }
 
 // judge decides about one snapshot and adds the result to v.
@@ -169,7 +172,7 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 	if why, ok := in.stuck[s.GUID]; ok && len(j.reasons) == 0 {
 		j.reasons = append(j.reasons, reason{whyStuck, why})
 	}
-	history := n.aged || n.awaitedBy != ""
+	history := n.aged || n.holdTime || n.awaitedBy != ""
 	pinned := len(held) > 0 || len(in.clones[s.Name]) > 0 || in.stuck[s.GUID] != ""
 	switch {
 	case theirs || pinned || len(away) > 0 && (n.recent || history || in.fixed[s.GUID]):
@@ -216,6 +219,9 @@ func (in input) needReasons(s zfs.Version, n need) []reason {
 	}
 	if n.aged {
 		list = append(list, reason{whyPolicy, in.policy.ruleText(n.rule)})
+	}
+	if n.holdTime && !n.aged {
+		list = append(list, reason{kind: whyHoldTime})
 	}
 	if n.awaitedBy != "" && !n.aged {
 		list = append(list, reason{whyAwaited, n.awaitedBy})

@@ -64,11 +64,15 @@ func (p policy) ruleText(i int) string {
 	if i < 0 || i >= len(p.rules) {
 		return "age unknown"
 	}
-	r := p.rules[i]
-	if r.every <= 0 {
-		return spanText(r.upTo) + ":all"
+	return RuleText(p.rules[i].upTo, p.rules[i].every)
+}
+
+// RuleText formats a rule that keeps one state for each interval every, up to the age upTo.
+func RuleText(upTo, every time.Duration) string {
+	if every <= 0 {
+		return spanText(upTo) + ":all"
 	}
-	return spanText(r.upTo) + ":" + spanText(r.every)
+	return spanText(upTo) + ":" + spanText(every)
 }
 
 // text formats the policy in the syntax in which users write it. An empty policy yields "".

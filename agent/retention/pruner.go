@@ -77,7 +77,9 @@ type Config struct {
 	// NoHolds means that bookmarks stand in for the holds of peers, and that an active replica is to have
 	// no hold of its own.
 	NoHolds bool
-	Logger  *slog.Logger
+	// Hold returns the limits on an off-site host, and is nil on others. It is called from any goroutine.
+	Hold   func() Hold
+	Logger *slog.Logger
 }
 
 // Pruner decides which snapshots of one replica stay, and removes the others. Preview and Spare may be
@@ -247,6 +249,10 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 		versions: versions, self: p.cfg.Replica, protected: p.protect(Protected(a)), fixed: fixed(a), users: users(a),
 		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: p.cfg.Recent * Leisure(a, len(versions)),
 		policy: rules, now: p.now(versions.Newest().Creation), clones: clones,
+	}
+	if p.cfg.Hold != nil {
+		in.hold = new(p.cfg.Hold())
+		in.now = in.hold.Now
 	}
 	in.awaited = awaited(a.GetPeers(), versions, in.now)
 	for _, peer := range a.GetPeers() {

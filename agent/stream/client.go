@@ -2,6 +2,7 @@ package stream
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -63,6 +64,8 @@ type Client struct {
 
 type hostClients struct {
 	bulk, poll *http.Client
+	// wanted carries the requests for a connection that an off-site host offers.
+	wanted chan chan net.Conn
 	// noPlain is when a plain (non-TLS) connection to this host last failed, or nil.
 	noPlain atomic.Pointer[time.Time]
 
@@ -99,22 +102,23 @@ func (c *Client) host(id string) *hostClients {
 	defer c.mu.Unlock()
 	h, ok := c.hosts[id]
 	if !ok {
+		wanted := make(chan chan net.Conn)
 		h = &hostClients{
-			bulk: &http.Client{Transport: c.transport(id)}, poll: &http.Client{Transport: c.transport(id)},
-			running: map[*context.CancelCauseFunc]struct{}{},
+			bulk: &http.Client{Transport: c.transport(id, wanted)}, poll: &http.Client{Transport: c.transport(id, wanted)},
+			wanted: wanted, running: map[*context.CancelCauseFunc]struct{}{},
 		}
 		c.hosts[id] = h
 	}
 	return h
 }
 
-func (c *Client) transport(hostID string) *http.Transport {
+func (c *Client) transport(hostID string, wanted chan chan net.Conn) *http.Transport {
 	conf := c.cfg.TLS(hostID).Clone()
 	conf.NextProtos = []string{"http/1.1"}
 	http1 := new(http.Protocols)
 	http1.SetHTTP1(true)
 	return &http.Transport{
-		DialContext:            (&net.Dialer{Timeout: c.cfg.DialTimeout, KeepAlive: 15 * time.Second}).DialContext,
+		DialContext:            c.dial(wanted),
 		TLSClientConfig:        conf,
 		TLSHandshakeTimeout:    c.cfg.DialTimeout,
 		ResponseHeaderTimeout:  answerTimeout,
@@ -206,7 +210,7 @@ func (c *Client) pull(ctx context.Context, h *hostClients, req Request, body pul
 }
 
 func (c *Client) post(ctx context.Context, via *http.Client, src *tarnv1.Source, path string, body any) (*http.Response, error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+src.GetAddress()+path, bytes.NewReader(encode(body)))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+cmp.Or(src.GetAddress(), calledBack)+path, bytes.NewReader(encode(body)))
 	if err != nil {
 		return nil, fmt.Errorf("address source %q: %v: %w", src.GetAddress(), err, zfs.ErrInvalid)
 	}

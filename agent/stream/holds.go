@@ -18,7 +18,7 @@ type position struct {
 
 // recordStep remembers a receiver's step until Settle places holds for it. A hold costs a process and
 // a transaction group, so holds are not renewed at every step. That is safe because only retention
-// destroys snapshots here, and Settle is called before it runs.
+// destroys possible bases here, and Settle is called before it runs.
 func (s *Server) recordStep(g Grant, req pullBody, p plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -28,16 +28,16 @@ func (s *Server) recordStep(g Grant, req pullBody, p plan) {
 	s.steps[req.Source][req.Replica] = position{base: p.base.GUID, to: p.to.GUID, noHolds: g.NoHolds}
 }
 
-// pin preserves another tool's snapshot as an incremental base before it is sent, since the tool may
-// destroy it at any time. It prefers a bookmark, which does not interfere with the tool, to a hold. If
-// pin fails, the receiver may later have to set that snapshot aside.
+// pin preserves a snapshot as an incremental base, although another tool or retention may destroy it.
+// It prefers a bookmark, which does not interfere with either, to a hold. If pin fails, the receiver
+// may later have to set that snapshot aside.
 func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version) {
 	err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+naming.Cursor(v.GUID, receiver))
 	if errors.Is(err, zfs.ErrUnsupported) {
 		err = s.cfg.Engine.Hold(ctx, naming.HoldStep+receiver, v.FullName())
 	}
 	if err != nil && !errors.Is(err, zfs.ErrExists) {
-		s.cfg.Logger.Warn("another tool's snapshot is sent without a bookmark or a hold", "snapshot", v.FullName(), "err", err)
+		s.cfg.Logger.Warn("a snapshot that a copy may need as its base has no bookmark and no hold", "snapshot", v.FullName(), "err", err)
 	}
 }
 
@@ -46,20 +46,29 @@ func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version) {
 // reports that holds or bookmarks may differ now. A step that begins meanwhile is safe: retention
 // removes neither the target of the step before nor the newest snapshot.
 //
-// A restart forgets the steps that were not settled. Their older holds stay. Their newer bases are
-// among the newest snapshots, and retention keeps more of those than are taken between two runs.
-func (s *Server) Settle(ctx context.Context, sourceReplicaID string, versions []zfs.Version) (changed bool, err error) {
+// A restart forgets the steps that were not settled. So the first call for a source passes guesses: by receiver,
+// the snapshots that it may have as its newest. They are pinned unless it has made a step since.
+func (s *Server) Settle(ctx context.Context, sourceReplicaID string, versions []zfs.Version, guesses map[string][]zfs.Version) (changed bool, err error) {
 	s.mu.Lock()
 	steps := s.steps[sourceReplicaID]
 	delete(s.steps, sourceReplicaID)
 	s.mu.Unlock()
+	for receiver, bases := range guesses {
+		if _, known := steps[receiver]; known {
+			continue
+		}
+		for _, v := range bases {
+			s.pin(ctx, receiver, v)
+			changed = true
+		}
+	}
 	for receiver, at := range steps {
 		if err = s.settle(ctx, receiver, at, versions); err != nil {
 			s.putBack(sourceReplicaID, steps)
 			return true, err
 		}
 	}
-	return len(steps) > 0, nil
+	return changed || len(steps) > 0, nil
 }
 
 // putBack restores steps that could not be settled, except for receivers that have made a newer step

@@ -31,6 +31,9 @@ type PlainConfig struct {
 	Advertise string
 	// Networks are the trusted networks. A peer outside them gets its streams over TLS.
 	Networks []netip.Prefix
+	// Smallest is the size of the smallest increment that is worth a connection, which costs two round trips and
+	// TCP's slow start. Smaller ones stay in TLS.
+	Smallest int64
 	// Logger is required.
 	Logger *slog.Logger
 }
@@ -203,4 +206,9 @@ func addrOf(hostPort string) netip.Addr {
 		return netip.Addr{}
 	}
 	return ap.Addr().Unmap().WithZone("")
+}
+
+// tooSmall reports whether a step is an increment that is known to be smaller than PlainConfig.Smallest.
+func (d *Door) tooSmall(step Step) bool {
+	return step.From != 0 && step.Estimate > 0 && step.Estimate < d.cfg.Smallest
 }

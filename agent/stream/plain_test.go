@@ -389,3 +389,20 @@ func TestInletHearsWhatIsSpliced(t *testing.T) {
 		t.Errorf("%d bytes became %d, the pipe was told of %d", len(data), len(all), in.given)
 	}
 }
+
+// A plain connection costs two round trips, more than TLS does for a small increment.
+func TestSmallIncrementStaysInTLS(t *testing.T) {
+	r, door := plainRig(t, 0, func(h *memzfs.Host) Engine { return h })
+	req := r.request()
+	req.Have = []zfs.GUID{r.snapshot(t, "tarn.2", "two")}
+	r.snapshot(t, "tarn.3", "three")
+	for _, smallest := range []int64{1 << 20, 0} {
+		door.cfg.Smallest = smallest
+		p, err := r.client.Pull(t.Context(), req)
+		fatal(t, err)
+		_, err = io.ReadAll(p)
+		if fatal(t, errors.Join(err, p.Finish())); (p.plain != nil) != (smallest == 0) {
+			t.Errorf("plain is %v, with plain streams from %d bytes on", p.plain != nil, smallest)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,6 +82,10 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 // snapshots being sent.
 func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req pullBody) (plan, zfs.Stream, error) {
 	p, err := s.choose(ctx, versions, g, req)
+	// These answers make a receiver start over, so they must not come from another dataset.
+	if g.Verify != nil && (errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon) || p.step.Kind == KindFull) {
+		err = cmp.Or(g.Verify(ctx), err)
+	}
 	if err != nil {
 		return p, nil, err
 	}
@@ -152,7 +157,7 @@ func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, re
 func (s *Server) send(w http.ResponseWriter, r *http.Request, req pullBody, p plan, src zfs.Stream) {
 	w.Header().Set("Trailer", headerResult)
 	w.Header().Set(headerStep, string(encode(p.step)))
-	n, err := s.deliver(w, r, req, src)
+	n, err := s.deliver(w, r, req, p.step, src)
 	if cerr := src.Close(); cerr != nil {
 		// The error of zfs send is more informative than the error of the copy.
 		err = cerr
@@ -169,9 +174,9 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, req pullBody, p pl
 
 // deliver sends the stream to the receiver: in the response body, or over a plain connection if both
 // sides trust the network.
-func (s *Server) deliver(w http.ResponseWriter, r *http.Request, req pullBody, src zfs.Stream) (int64, error) {
+func (s *Server) deliver(w http.ResponseWriter, r *http.Request, req pullBody, step Step, src zfs.Stream) (int64, error) {
 	moved := func(n int) { s.cfg.Sent(req.Share, req.Source, int64(n)) }
-	if req.Plain && s.cfg.Door.trusts(r.RemoteAddr) {
+	if req.Plain && s.cfg.Door.trusts(r.RemoteAddr) && !s.cfg.Door.tooSmall(step) {
 		return s.deliverPlain(w, r, src, moved)
 	}
 	w.WriteHeader(http.StatusOK)

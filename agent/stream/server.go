@@ -62,6 +62,9 @@ type Grant struct {
 	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
 	// Properties reads the share's ZFS properties. Optional.
 	Properties func(ctx context.Context) (Properties, error)
+	// Verify fails if Dataset is no longer the replica's, because a user has given its name to another.
+	// Optional.
+	Verify func(ctx context.Context) error
 }
 
 // Config configures a Server. Engine, Board, Authorize, PeerID and Logger are required.

@@ -1,13 +1,8 @@
 package stream
 
 import (
-	"errors"
-	"fmt"
-	"io"
 	"os"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 
 	"tarn/zfs"
 )
@@ -67,58 +62,11 @@ func isPipe(v any) bool {
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
 
-// move waits until data can be moved and moves at most limit bytes. It returns io.EOF at the end of
-// src. arm is called before each wait for data and may set src's read deadline. A wait for room in dst
-// ends at dst's write deadline, or when dst is closed.
-func (s *splicer) move(limit int, arm func()) (n int, err error) {
-	limit = min(limit, spliceChunk)
-	for {
-		full := false
-		arm()
-		rerr := s.src.Read(func(from uintptr) bool {
-			cerr := s.dst.Control(func(to uintptr) { n, full, err = spliceNow(int(to), int(from), limit) })
-			if cerr != nil {
-				err = cerr
-			}
-			return full || !errors.Is(err, unix.EAGAIN)
-		})
-		switch {
-		case rerr != nil:
-			return 0, rerr
-		case err == nil && n == 0:
-			return 0, io.EOF
-		case err == nil:
-			s.gave(n)
-			return n, nil
-		case !full:
-			return 0, fmt.Errorf("splice: %w", err)
-		}
-		if werr := s.dst.Write(func(to uintptr) bool { return writable(int(to)) }); werr != nil {
-			return 0, werr
-		}
+// move moves at most limit bytes with zfs.Splice, and returns io.EOF at the end of src.
+func (s *splicer) move(limit int, arm func()) (int, error) {
+	n, err := zfs.Splice(s.dst, s.src, limit, arm)
+	if err == nil {
+		s.gave(n)
 	}
-}
-
-// spliceNow makes one non-blocking splice call. EAGAIN does not say which side would block, so full
-// reports whether it is the destination.
-func spliceNow(to, from, limit int) (n int, full bool, err error) {
-	for {
-		moved, err := unix.Splice(from, nil, to, nil, limit, unix.SPLICE_F_MOVE|unix.SPLICE_F_NONBLOCK)
-		if errors.Is(err, unix.EINTR) {
-			continue
-		}
-		return int(moved), errors.Is(err, unix.EAGAIN) && !writable(to), err
-	}
-}
-
-// writable reports whether a write to fd would not block. That includes a write that would fail at
-// once.
-func writable(fd int) bool {
-	for {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 0)
-		if errors.Is(err, unix.EINTR) {
-			continue
-		}
-		return n > 0
-	}
+	return n, err
 }

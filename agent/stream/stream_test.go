@@ -88,7 +88,7 @@ func (r *rig) held(t *testing.T) map[zfs.GUID]int {
 	t.Helper()
 	versions, err := r.fs.Versions(t.Context(), "tank/d")
 	fatal(t, err)
-	_, err = r.server.Settle(t.Context(), "a", versions)
+	_, err = r.server.Settle(t.Context(), "a", versions, nil)
 	fatal(t, err)
 	_, list, _ := r.fs.Peek("tank/d")
 	held := map[zfs.GUID]int{}

@@ -167,7 +167,7 @@ func (s *surveyor) visitNew(d zfs.Dataset, name string) {
 func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 	word, id := display.ShellWord(d.Name), replicate.PlacedBy(d, s.Base)
 	// A member that a forced promotion left behind is neither mounted nor writable.
-	returns := id != "" && !s.Assigned(id) && replicate.WasOwner(d)
+	returns := id != "" && !s.Assigned(id) && replicate.WasOwner(d) || id == "" && replicate.WasFenced(d)
 	switch {
 	case id != "" && !returns:
 		return "belongs to the replica " + id + " of another share", "unmanage that share"

@@ -32,6 +32,9 @@ func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest
 	if err := s.proveLeadership(ctx); err != nil {
 		return nil, err
 	}
+	if offsite := gate.From(ctx).Grant == gate.Offsite; offsite != req.GetHost().GetOffsite() || offsite && req.GetHost().GetAddress()+req.GetHost().GetGossipAddress() != "" {
+		return nil, gate.Denied("field host.offsite: an off-site host, and no other, has a certificate of role offsite; it has no address")
+	}
 	holdSettings(s.State.View(), req.GetHost())
 	if stored, ok := s.State.View().Host(req.GetHost().GetId()); ok && sameHost(stored, req.GetHost()) {
 		s.Leases.Registered(stored.GetId(), stored.GetSessionId(), false)
@@ -72,7 +75,7 @@ func agentSuppliedFields(h *tarnv1.Host) *tarnv1.Host {
 		Id: h.GetId(), Name: h.GetName(), AvailabilityZone: h.GetAvailabilityZone(), Address: h.GetAddress(),
 		Backend: h.GetBackend(), Version: h.GetVersion(), FenceClass: h.GetFenceClass(),
 		SessionId: h.GetSessionId(), Capabilities: h.GetCapabilities(), GossipAddress: h.GetGossipAddress(), Machine: h.GetMachine(),
-		HeldSettings: h.GetHeldSettings(),
+		HeldSettings: h.GetHeldSettings(), Offsite: h.GetOffsite(),
 	}
 	for _, p := range h.GetPools() {
 		out.Pools = append(out.Pools, &tarnv1.Pool{
@@ -148,6 +151,9 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	full := s.Soft.Report(req, time.Now())
 	out := &tarnv1.ReportResponse{WantFull: full, Inquiries: s.Soft.Inquiries(req.GetHostId())}
 	out.Revocations = s.revocations.listIfChanged(v, req.GetRevocationsDigest())
+	if gate.From(ctx).Grant == gate.Offsite { // it gets neither gossip keys nor the addresses of clients
+		return out, nil
+	}
 	if req.GetFull() {
 		out.Connections = s.connections.exchange(v, req)
 	}

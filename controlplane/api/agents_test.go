@@ -6,6 +6,8 @@ import (
 	"encoding/pem"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -278,12 +280,19 @@ func TestJoin(t *testing.T) {
 	}
 	req.Token = forged.Reveal()
 	wantCode(t, second(newcomer.Join(t.Context(), req)), connect.CodePermissionDenied)
-	for range 12 {
-		if _, err = newcomer.Join(t.Context(), req); connect.CodeOf(err) == connect.CodeResourceExhausted {
-			return
-		}
+	// All at once, since a busy machine may make single calls slower than the limit.
+	var guesses sync.WaitGroup
+	var slowed atomic.Bool
+	for range 50 {
+		guesses.Go(func() {
+			if _, err := newcomer.Join(t.Context(), req); connect.CodeOf(err) == connect.CodeResourceExhausted {
+				slowed.Store(true)
+			}
+		})
 	}
-	t.Errorf("guessing is not slowed down: %v", err)
+	if guesses.Wait(); !slowed.Load() {
+		t.Error("guessing is not slowed down")
+	}
 }
 
 func TestRenewKeepsTheIdentity(t *testing.T) {

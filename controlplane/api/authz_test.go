@@ -50,11 +50,15 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 	people := []string{"reader", "member", "operator"}
 	switch {
 	case name == "Join":
-		return append(people, "agent", "control", "nobody")
+		return append(people, "agent", "offsite", "control", "nobody")
 	case name == "Renew":
-		return append(people, "agent", "control")
+		return append(people, "agent", "offsite", "control")
 	case service == "AgentService":
-		return []string{"agent"}
+		return []string{"agent", "offsite"}
+	case name == "ReadBackup":
+		return []string{"operator", "offsite"}
+	case name == "SetReplicaOffsite", name == "RecoverReplica":
+		return []string{"operator"}
 	case name == "GetStatus":
 		return append(people, "agent", "control")
 	case name == "GetCurrentUser":
@@ -66,7 +70,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 	case name == "ListScrapeTargets":
 		return []string{"operator"}
 	case name == "GetNode":
-		return []string{"operator", "control", "agent"}
+		return []string{"operator", "control", "agent", "offsite"}
 	case name == "AddRaftServer":
 		return []string{"operator", "control"}
 	case service == "OperatorService", service == "NotificationService", wiring(m):
@@ -97,6 +101,7 @@ func TestRolesMatrix(t *testing.T) {
 		"member":   s.TLS(apitest.MemberSubject("blue")),
 		"operator": s.TLS(apitest.OperatorSubject()),
 		"agent":    s.TLS(identity.Subject{Role: identity.RoleAgent}),
+		"offsite":  s.TLS(identity.Subject{Role: identity.RoleOffsite}),
 		"control":  s.TLS(identity.Subject{Role: identity.RoleControl}),
 		"nobody":   s.AnonymousTLS(),
 	}

@@ -60,7 +60,7 @@ func (s *operators) ReadBackup(ctx context.Context, req *tarnv1.ReadBackupReques
 		}
 		return d.read(req.GetPiece())
 	}
-	d, err := s.newDownload()
+	d, err := s.newDownload(gate.From(ctx).Grant == gate.Offsite)
 	if err != nil {
 		return nil, err
 	}
@@ -69,9 +69,21 @@ func (s *operators) ReadBackup(ctx context.Context, req *tarnv1.ReadBackupReques
 	return d.read(0)
 }
 
-func (s *operators) newDownload() (*download, error) {
+// newDownload begins a backup. A sealed one can be read only with the key of the authority.
+func (s *operators) newDownload(sealed bool) (*download, error) {
 	v := s.State.View()
-	next, stop := iter.Pull2(backup.Chunks(s.backupInfo(v), v, backupPiece))
+	pieces := backup.Chunks(s.backupInfo(v), v, backupPiece)
+	if sealed {
+		if s.Authority.CA == nil {
+			return nil, gate.Refused("", "the leader has no key of the authority, which encrypts the backups for off-site hosts")
+		}
+		secret, err := s.Authority.CA.KeyPEM()
+		if err != nil {
+			return nil, err
+		}
+		pieces = backup.Seal(secret, pieces)
+	}
+	next, stop := iter.Pull2(pieces)
 	d := &download{id: newID(), next: next, stop: stop}
 	if err := d.advance(); err != nil {
 		stop()

@@ -22,6 +22,7 @@ type core struct {
 	Config
 	placer *placer
 	lives  *observe.Lives
+	orders orders
 	// asCaller calls this node's services with the rights of the request in the context.
 	asCaller *client.Client
 }

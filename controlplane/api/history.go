@@ -48,8 +48,8 @@ func activeFirst(v *raftfsm.View, share *tarnv1.Share) []*tarnv1.Replica {
 }
 
 // askHistory queries the hosts of all replicas concurrently for their states: all of them, or with at
-// only the one at that time. A host's failure is recorded in the result.
-func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.Timestamp, wait *durationpb.Duration) (*history, error) {
+// only the one at that time. A host's failure is recorded in the result. Off-site hosts are asked only with offsite.
+func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.Timestamp, wait *durationpb.Duration, offsite bool) (*history, error) {
 	if now := time.Now(); at != nil && at.AsTime().After(now.Add(clockSlack)) {
 		return nil, gate.Invalid("at", "is %s, in the future: it is %s now", stamp(at), stamp(timestamppb.New(now)))
 	}
@@ -65,7 +65,7 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 		return nil, refusal
 	}
 	for _, r := range activeFirst(v, h.share) {
-		if r.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(r.GetStatus()) {
+		if r.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(r.GetStatus()) && (offsite || !raftfsm.IsOffsite(r)) {
 			h.replicas = append(h.replicas, replicaStates{Replica: r})
 		}
 	}
@@ -148,11 +148,11 @@ func stamp(t *timestamppb.Timestamp) string { return t.AsTime().Format(time.RFC3
 
 // GetShareHistory implements tarnv1connect.ShareServiceHandler.
 func (s *shares) GetShareHistory(ctx context.Context, req *tarnv1.GetShareHistoryRequest) (*tarnv1.ShareHistory, error) {
-	h, err := s.askHistory(ctx, req.GetId(), req.GetAt(), req.GetMaxWait())
+	h, err := s.askHistory(ctx, req.GetId(), req.GetAt(), req.GetMaxWait(), true)
 	if err != nil {
 		return nil, err
 	}
-	out := &tarnv1.ShareHistory{ShareId: req.GetId(), States: h.states()}
+	out := &tarnv1.ShareHistory{ShareId: req.GetId(), States: h.states(), HeldOrders: s.heldOrdersOf(s.State.View(), gate.From(ctx), h.share.GetId())}
 	if h.at != nil {
 		state, err := h.newest()
 		if err != nil {

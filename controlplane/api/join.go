@@ -84,7 +84,7 @@ func (s *joins) identityFor(token identity.Token, t *raftv1.JoinToken, id string
 	switch {
 	case t.GetNodeId() != "":
 		id = t.GetNodeId()
-	case !isMachine(identity.Role(t.GetRole())):
+	case !isMachine(identity.Role(t.GetRole())) && identity.Role(t.GetRole()) != identity.RoleOffsite:
 		id = personID(token)
 	}
 	if s.State.View().Revoked(id) {

@@ -25,10 +25,13 @@ func (s *operators) returningID(role identity.Role, ref string) (string, error) 
 		return "", nil
 	}
 	v, id := s.State.View(), ref
-	if role == identity.RoleAgent {
+	if role == identity.RoleAgent || role == identity.RoleOffsite {
 		host, err := hostByRef(v, ref)
 		if err != nil {
 			return "", err
+		}
+		if host.GetOffsite() != (role == identity.RoleOffsite) {
+			return "", gate.Refused("role", "does not fit host %s: an off-site host returns with the role offsite, and any other with agent", host.GetName())
 		}
 		id = host.GetId()
 	} else if node, err := s.isMember(ref); err != nil {

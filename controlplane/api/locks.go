@@ -57,9 +57,9 @@ func (s *locks) ListLocks(ctx context.Context, req *tarnv1.ListLocksRequest) (*t
 	} else if req.GetAllProjects() {
 		all = v.Locks()
 	}
-	found, next, _ := page(all, func(*tarnv1.Lock) bool { return true },
-		func(l *tarnv1.Lock) gate.Cursor { return byTime(l.GetCreatedAt(), l.GetId()) },
-		window{limit: req.GetLimit(), token: req.GetPageToken()})
+	order := func(l *tarnv1.Lock) gate.Cursor { return byTime(l.GetCreatedAt(), l.GetId()) }
+	found, next, _ := list[*tarnv1.Lock]{listKey(who, req), all, v.Lock, func(*tarnv1.Lock) bool { return true }, order}.
+		page(&s.orders, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	return &tarnv1.ListLocksResponse{Locks: found, NextPageToken: next}, nil
 }
 

@@ -34,9 +34,11 @@ func (s *messages) ListMessages(ctx context.Context, req *tarnv1.ListMessagesReq
 			matches(req.GetActionId(), m.GetActionId()) && matches(req.GetDetailId(), m.GetDetailId())
 	}
 	order := func(m *tarnv1.UserMessage) gate.Cursor { return byTime(m.GetCreatedAt(), m.GetId()) }
-	found, next, _ := page(messagesIn(v, gate.From(ctx), req), keep, order, window{limit: req.GetLimit(), token: req.GetPageToken()})
+	who := gate.From(ctx)
+	found, next, _ := list[*tarnv1.UserMessage]{listKey(who, req), messagesIn(v, who, req), v.Message, keep, order}.
+		page(&s.orders, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	for i, m := range found {
-		found[i] = redactMessage(gate.From(ctx), m)
+		found[i] = redactMessage(who, m)
 	}
 	return &tarnv1.ListMessagesResponse{Messages: found, NextPageToken: next}, nil
 }

@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"iter"
 	"slices"
-	"tarn/controlplane/gate"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/gate"
 )
 
 // byTime returns the position of a record in a list sorted by creation time.
@@ -16,49 +17,57 @@ func byTime(created *timestamppb.Timestamp, id string) gate.Cursor {
 
 // window selects one page of a list.
 type window struct {
-	limit      int32
-	token      string
-	descending bool
+	limit, offset int32
+	token         string
+	descending    bool
+}
+
+func (w window) size() int { return cmp.Or(int(w.limit), gate.MaxPage) }
+
+// start returns the position after which a page with a token begins. Validation has refused malformed tokens.
+func (w window) start() gate.Cursor {
+	start, _ := gate.ParseCursor(w.token)
+	return start
+}
+
+func (w window) compare(a, b gate.Cursor) int {
+	if w.descending {
+		return b.Compare(a)
+	}
+	return a.Compare(b)
 }
 
 // page returns one sorted page of the records that keep accepts, the token of the next page ("" after
-// the last), and the total number of accepted records. at gives a record's sort position. Records are
-// not cloned, and one outside the page costs only a comparison.
+// the last), and the total number of accepted records. at gives a record's sort position, and is called
+// once for each. Records are not cloned, and one outside the page costs only a comparison.
 func page[T any](all iter.Seq[T], keep func(T) bool, at func(T) gate.Cursor, w window) (found []T, next string, total int32) {
-	start, paged := gate.Cursor{}, w.token != ""
-	if paged {
-		// Validation has refused malformed tokens already.
-		start, _ = gate.ParseCursor(w.token)
-	}
 	type entry struct {
 		at   gate.Cursor
 		item T
 	}
-	order := func(a, b entry) int {
-		if w.descending {
-			a, b = b, a
-		}
-		return a.at.Compare(b.at)
+	var entries []entry
+	start, end, full := w.start(), int(w.offset)+w.size(), false
+	trim := func() { // one entry after the end shows that there is a next page
+		slices.SortFunc(entries, func(a, b entry) int { return w.compare(a.at, b.at) })
+		full, entries = len(entries) > end, entries[:min(len(entries), end+1)]
 	}
-	limit := cmp.Or(int(w.limit), gate.MaxPage)
-	var entries []entry // sorted; one more than limit if there is a next page
 	for item := range all {
 		if !keep(item) {
 			continue
 		}
 		total++
 		e := entry{at(item), item}
-		if paged && order(entry{at: start}, e) >= 0 || len(entries) > limit && order(entries[limit], e) < 0 {
+		if w.token != "" && w.compare(start, e.at) >= 0 || full && w.compare(entries[end].at, e.at) < 0 {
 			continue
 		}
-		i, _ := slices.BinarySearchFunc(entries, e, order)
-		entries = slices.Insert(entries[:min(len(entries), limit)], min(i, limit), e)
+		if entries = append(entries, e); len(entries) > 2*end {
+			trim()
+		}
 	}
-	if len(entries) > limit {
-		entries = entries[:limit]
-		next = entries[limit-1].at.Token()
+	if trim(); full {
+		entries, next = entries[:end], entries[end-1].at.Token()
 	}
-	for _, e := range entries {
+	for _, e := range entries[min(int(w.offset), len(entries)):] {
 		found = append(found, e.item)
 	}
 	return found, next, total

@@ -24,7 +24,7 @@ import (
 type finder func() (*history, error)
 
 func (c *core) finder(ctx context.Context, shareID string, at *timestamppb.Timestamp) finder {
-	return sync.OnceValues(func() (*history, error) { return c.askHistory(ctx, shareID, at, nil) })
+	return sync.OnceValues(func() (*history, error) { return c.askHistory(ctx, shareID, at, nil, false) })
 }
 
 func (find finder) state() (*history, *tarnv1.HistoryState, error) {

@@ -36,7 +36,7 @@ func requestedReplica(req *tarnv1.CreateReplicaRequest) *tarnv1.Replica {
 	return &tarnv1.Replica{
 		Id: req.GetId(), ShareId: req.GetShareId(), AvailabilityZone: req.GetAvailabilityZone(),
 		Metadata: req.GetMetadata(), ManagedFrom: req.GetFromDataset(), Keep: req.GetKeep(), NoHistory: req.GetNoHistory(),
-		Dataset: req.GetDataset(),
+		Dataset: req.GetDataset(), Offsite: req.GetOffsite(),
 	}
 }
 
@@ -154,8 +154,8 @@ func (s *replicas) ListReplicas(ctx context.Context, req *tarnv1.ListReplicasReq
 		return nil, err
 	}
 	order := func(r *tarnv1.Replica) gate.Cursor { return byTime(r.GetCreatedAt(), r.GetId()) }
-	found, next, total := page(replicasIn(v, who, req), replicaFilter(v, who, req), order,
-		window{limit: req.GetLimit(), token: req.GetPageToken()})
+	found, next, total := list[*tarnv1.Replica]{listKey(who, req), replicasIn(v, who, req), v.Replica, s.replicaFilter(v, who, req), order}.
+		page(&s.orders, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListReplicasResponse{NextPageToken: next, Total: total}
 	for _, r := range found {
 		out.Replicas = append(out.Replicas, s.replicaWithObservation(v, who, r))
@@ -169,11 +169,17 @@ func replicasIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasReques
 	if req.GetShareId() != "" {
 		return slices.Values(v.ReplicasOfShare(req.GetShareId()))
 	}
-	if req.GetAllProjects() {
+	shares := v.SharesOfProject(who.Project)
+	switch _, byID := v.Host(req.GetHost()); {
+	case len(req.GetShareIds()) > 0:
+		shares = withIDs(req.GetShareIds(), v.Share)
+	case req.GetAllProjects() && byID:
+		return v.ReplicasOnHost(req.GetHost())
+	case req.GetAllProjects():
 		return v.Replicas()
 	}
 	return func(yield func(*tarnv1.Replica) bool) {
-		for share := range v.SharesOfProject(who.Project) {
+		for share := range shares {
 			for _, r := range v.ReplicasOfShare(share.GetId()) {
 				if !yield(r) {
 					return
@@ -184,19 +190,28 @@ func replicasIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasReques
 }
 
 // replicaFilter leaves out the replicas of a group's members, unless the request names the member.
-func replicaFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasRequest) func(*tarnv1.Replica) bool {
+func (c *core) replicaFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasRequest) func(*tarnv1.Replica) bool {
 	return func(r *tarnv1.Replica) bool {
-		if r.GetDataset() != "" && req.GetShareId() == "" {
+		if (r.GetDataset() != "" || raftfsm.IsOffsite(r)) && req.GetShareId() == "" {
 			if share, _ := v.Share(r.GetShareId()); raftfsm.IsMember(share) {
 				return false
 			}
 		}
-		return who.MayWrite(r.GetProjectId()) &&
+		return who.MayWrite(r.GetProjectId()) && (req.GetAllProjects() || req.GetShareId() != "" || r.GetProjectId() == who.Project) &&
 			onHost(r.GetHost(), r.GetHostId(), req.GetHost()) &&
 			(req.GetReplicaState() == 0 || req.GetReplicaState() == raftfsm.ShownState(r)) &&
 			(req.GetStatus() == 0 || req.GetStatus() == raftfsm.ShownStatus(r)) &&
-			matches(req.GetAvailabilityZone(), r.GetAvailabilityZone())
+			matches(req.GetAvailabilityZone(), r.GetAvailabilityZone()) && (!req.GetReceiving() || c.receiving(v, who, r))
 	}
+}
+
+// receiving reports whether r is a copy that receives a stream. For a group, the members' streams count.
+func (c *core) receiving(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica) bool {
+	share, _ := v.Share(r.GetShareId())
+	if seen := c.Soft.Contact(r).Replica; share.GetTree() == nil && (seen == nil || seen.Report.GetTransfer() == nil) {
+		return false // this spares most replicas the costly test
+	}
+	return r.GetId() != share.GetFencing().GetOwnerReplicaId() && c.shownReplica(v, who, share, r).Observed.GetTransfer() != nil
 }
 
 // proposeFor proposes cmd if the caller may change the replica id, and returns that replica.

@@ -38,6 +38,9 @@ func (s *monitoring) ListScrapeTargets(ctx context.Context, _ *tarnv1.ListScrape
 	}
 	asking.Wait()
 	for h := range s.State.View().Hosts() {
+		if h.GetOffsite() {
+			continue
+		}
 		target := scrapeTarget(agentJob, h.GetName(), h.GetAddress(), h.GetCapabilities()[config.AdminCapability])
 		target.AvailabilityZone = h.GetAvailabilityZone()
 		out.Targets = append(out.Targets, target)

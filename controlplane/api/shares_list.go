@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 
@@ -22,10 +23,18 @@ func (s *shares) ListShares(ctx context.Context, req *tarnv1.ListSharesRequest) 
 		return nil, err
 	}
 	sort, descending := strings.CutPrefix(req.GetSort(), "-")
-	found, next, total := page(sharesIn(v, who, req), shareFilter(v, req), shareOrder(sort),
-		window{limit: req.GetLimit(), token: req.GetPageToken(), descending: descending})
+	serving, order, conditions := s.serving(v, who), shareOrder(sort), map[tarnv1.Condition]int32{}
+	if sort == "condition" {
+		order = s.worstFirst(v, who, serving, conditions)
+	}
+	found, next, total := list[*tarnv1.Share]{listKey(who, req), sharesIn(v, who, req), v.Share, shareFilter(v, who, req), order}.
+		page(&s.orders, window{limit: req.GetLimit(), offset: req.GetOffset(), token: req.GetPageToken(), descending: descending})
 	out := &tarnv1.ListSharesResponse{NextPageToken: next, Total: total}
-	serving := s.serving(v, who)
+	for _, c := range slices.Sorted(maps.Keys(conditions)) {
+		if req.GetPageToken() == "" {
+			out.Conditions = append(out.Conditions, &tarnv1.ConditionCount{Condition: c, Shares: conditions[c]})
+		}
+	}
 	for _, share := range found {
 		redacted := redactShare(v, who, share)
 		redacted.Serving = serving(share)
@@ -35,6 +44,9 @@ func (s *shares) ListShares(ctx context.Context, req *tarnv1.ListSharesRequest) 
 }
 
 func sharesIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSharesRequest) iter.Seq[*tarnv1.Share] {
+	if len(req.GetIds()) > 0 {
+		return withIDs(req.GetIds(), v.Share)
+	}
 	if req.GetAllProjects() {
 		return v.Shares()
 	}
@@ -64,19 +76,23 @@ func shareOrder(sort string) func(*tarnv1.Share) gate.Cursor {
 
 // shareFilter returns the predicate for the request's filters. It tests the stored fields first,
 // because the derived ones cost a clone of the share.
-func shareFilter(v *raftfsm.View, req *tarnv1.ListSharesRequest) func(*tarnv1.Share) bool {
+func shareFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSharesRequest) func(*tarnv1.Share) bool {
 	host := req.GetHost()
 	if h, err := hostByRef(v, host); err == nil {
 		host = h.GetName()
 	}
 	projected := req.GetStatus() != 0 || req.GetAvailabilityZone() != "" || req.GetHost() != ""
+	search := strings.ToLower(req.GetSearch())
 	return func(s *tarnv1.Share) bool {
+		if !req.GetAllProjects() && s.GetProjectId() != who.Project && !(req.GetWithPublic() && s.GetIsPublic() && !s.GetIsSoftDeleted()) {
+			return false
+		}
 		if s.GetIsSoftDeleted() != req.GetIsSoftDeleted() || !matches(req.GetName(), s.GetName()) || !strings.Contains(s.GetName(), req.GetNameContains()) ||
 			!matches(req.GetShareTypeId(), s.GetShareTypeId()) || !matches(req.GetSnapshotId(), s.GetSnapshotId()) ||
 			!containsPairs(s.GetMetadata(), req.GetMetadata()) {
 			return false
 		}
-		if !matches(req.GetGroupId(), s.GetGroupId()) || raftfsm.IsMember(s) && req.GetGroupId()+req.GetName() == "" {
+		if !matches(req.GetGroupId(), s.GetGroupId()) || raftfsm.IsMember(s) && req.GetGroupId()+req.GetName() == "" || search != "" && !mentions(v, who, s, search) {
 			return false
 		}
 		if !projected {
@@ -86,6 +102,21 @@ func shareFilter(v *raftfsm.View, req *tarnv1.ListSharesRequest) func(*tarnv1.Sh
 		return (req.GetStatus() == 0 || req.GetStatus() == p.GetStatus()) &&
 			matches(req.GetAvailabilityZone(), p.GetAvailabilityZone()) && onHost(p.GetHost(), "", host)
 	}
+}
+
+// mentions reports whether the share's name, id or project, or a place of it that the caller may see,
+// contains search, which is in lower case.
+func mentions(v *raftfsm.View, who gate.Caller, s *tarnv1.Share, search string) bool {
+	words := []string{s.GetName(), s.GetId(), s.GetProjectId()}
+	for _, r := range v.ReplicasOfShare(s.GetId()) {
+		if who.MayWrite(s.GetProjectId()) {
+			words = append(words, r.GetAvailabilityZone())
+		}
+		if who.IsOperator() {
+			words = append(words, hostPart(r.GetHost()))
+		}
+	}
+	return slices.ContainsFunc(words, func(word string) bool { return strings.Contains(strings.ToLower(word), search) })
 }
 
 // matches reports whether filter is empty or equals value.

@@ -79,12 +79,13 @@ func (s *snapshots) ListSnapshots(ctx context.Context, req *tarnv1.ListSnapshots
 	if err != nil {
 		return nil, err
 	}
+	who := gate.From(ctx)
 	order := func(snap *tarnv1.Snapshot) gate.Cursor { return byTime(snap.GetCreatedAt(), snap.GetId()) }
-	found, next, total := page(snapshotsIn(v, gate.From(ctx), req), snapshotFilter(v, gate.From(ctx), req), order,
-		window{limit: req.GetLimit(), token: req.GetPageToken()})
+	found, next, total := list[*tarnv1.Snapshot]{listKey(who, req), snapshotsIn(v, who, req), v.Snapshot, snapshotFilter(v, who, req), order}.
+		page(&s.orders, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListSnapshotsResponse{NextPageToken: next, Total: total}
 	for _, snap := range found {
-		out.Snapshots = append(out.Snapshots, redactSnapshot(v, gate.From(ctx), snap))
+		out.Snapshots = append(out.Snapshots, redactSnapshot(v, who, snap))
 	}
 	return out, nil
 }
@@ -170,7 +171,8 @@ func (s *snapshots) ListSnapshotInstances(ctx context.Context, req *tarnv1.ListS
 		return matches(req.GetSnapshotId(), i.GetSnapshotId()) && matches(req.GetShareId(), i.GetShareId())
 	}
 	order := func(i *tarnv1.SnapshotInstance) gate.Cursor { return byTime(i.GetCreatedAt(), i.GetId()) }
-	found, next, _ := page(instancesIn(v, who, req), keep, order, window{limit: req.GetLimit(), token: req.GetPageToken()})
+	found, next, _ := list[*tarnv1.SnapshotInstance]{listKey(who, req), instancesIn(v, who, req), v.SnapshotInstance, keep, order}.
+		page(&s.orders, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListSnapshotInstancesResponse{NextPageToken: next}
 	for _, i := range found {
 		out.SnapshotInstances = append(out.SnapshotInstances, redactInstance(v, who, i))

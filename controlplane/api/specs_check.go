@@ -86,7 +86,7 @@ func unmetPromises(v *raftfsm.View, s *tarnv1.Share) (out []*tarnv1.UnmetPromise
 func unmetBy(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica, wanted *schedule.Request) string {
 	host, _ := v.Host(r.GetHostId())
 	for _, pool := range host.GetPools() {
-		if pool.GetName() != r.GetPool() {
+		if pool.GetName() != r.GetPool() || host.GetOffsite() {
 			continue
 		}
 		if r.GetId() != share.GetFencing().GetOwnerReplicaId() {

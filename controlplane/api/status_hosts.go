@@ -63,8 +63,12 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SETTING_HELD, about: about, command: "tarn host show " + name},
 			"host %s goes on with %s %q: its configuration says %q; first %s", name, held.GetKey(), held.GetInForce(), held.GetConfigured(), held.GetFirst())
 	}
+	t.checkHeldOrders(h)
 	seen, heard := t.Soft.Host(h.GetId())
 	if h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
+		if h.GetOffsite() { // only a missed RPO makes its absence a problem
+			return
+		}
 		t.out.HostsDown++
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, about: about, since: h.GetUpdatedAt(), command: "tarn host failover " + name + " --dry-run"}
 		if heard {
@@ -118,11 +122,14 @@ func (t *tally) checkHostReport(h *tarnv1.Host, seen *observe.HostSeen) {
 	}
 }
 
+// PoolAway reports whether a pool of that health has left its off-site host, as rotated disks do.
+func PoolAway(h *tarnv1.Host, health string) bool { return h.GetOffsite() && health == "UNAVAIL" }
+
 func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen) {
 	report := seen.Pools[p.GetName()]
 	about := &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_POOL, Id: h.GetId(), Name: h.GetName() + "#" + p.GetName()}
 	free, total := report.GetFreeCapacityGib(), report.GetTotalCapacityGib()
-	if health := report.GetHealth(); health != "" && health != "ONLINE" {
+	if health := report.GetHealth(); health != "" && health != "ONLINE" && !PoolAway(h, health) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, about: about, since: timestampOrNil(seen.LostPools[p.GetName()]), command: "tarn doctor"},
 			"pool %s of host %s is %s: `tarn doctor` there says what to do", p.GetName(), h.GetName(), health)
 	}

@@ -71,7 +71,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	wanted, f := raftfsm.WantedReplicas(s), finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s)}
 	switch {
 	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1:
-	case len(replicas) < wanted && t.shortfall()(s) != nil:
+	case (len(replicas) < wanted || slices.ContainsFunc(replicas, raftfsm.IsOffsite)) && wanted > 0 && t.shortfall()(s) != nil:
 		f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, "tarn runbook share without a copy"
 		t.addProblem(f, "share %s has %d of the %d replicas that tarn:replicas asks for: %v", nameAndID(s), len(replicas), wanted, t.shortfall()(s))
 	case len(copies) == 0 && raftfsm.Mirrored(s):
@@ -124,18 +124,26 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 // lastReport returns the last report about a replica, or nil if its host is silent or has restarted
 // since.
 func (t *tally) lastReport(r *tarnv1.Replica) *tarnv1.ReplicaReport {
-	c := t.Soft.Contact(r)
-	if !t.leads || c.Host == nil || c.Replica == nil || c.Replica.Stale || t.now.Sub(c.Host.At) > c.TTL {
+	if !t.leads {
 		return nil
 	}
-	return c.Replica.Report
+	return t.freshReport(r, t.now)
+}
+
+func (c *core) freshReport(r *tarnv1.Replica, now time.Time) *tarnv1.ReplicaReport {
+	last := c.Soft.Contact(r)
+	if last.Host == nil || last.Replica == nil || last.Replica.Stale || now.Sub(last.Host.At) > last.TTL {
+		return nil
+	}
+	return last.Replica.Report
 }
 
 // checkReplicaError adds a problem for the error that a replica's host reports, or else for the stored
 // one.
 func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv1.ReplicaError) {
 	e, inError := cmp.Or(reported, r.GetError()), r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR
-	if e == nil && !inError {
+	away := e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE || e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE
+	if e == nil && !inError || away && raftfsm.IsOffsite(r) && r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
 		return
 	}
 	if !t.who.IsOperator() {
@@ -199,16 +207,23 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 	}
 	lag := seen.GetLag().AsDuration()
 	filling := Filling(s, r)
-	if lag > t.out.GetWorstLag().AsDuration() && !filling {
+	if lag > t.out.GetWorstLag().AsDuration() && !filling && !raftfsm.IsOffsite(r) {
 		t.out.WorstLag, t.out.WorstLagReplicaId = durationpb.New(lag), r.GetId()
 	}
 	if lag > 0 && report.GetMirror().GetFull() {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn replica show " + r.GetId(), code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE},
 			"replica %s of share %s has no room for writes that the others took: make room in its pool, or extend the share", r.GetId(), quotedName(s))
 	}
-	if rpo := assignment.RPO(s); lag > rpo && !filling {
+	if rpo := assignment.ReplicaRPO(s, r); lag > rpo && !filling {
 		t.out.MissedRpo++
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: timestampOrNil(t.now.Add(rpo - lag)), command: "tarn replica show " + r.GetId()},
-			"replica %s of share %s lags %s, its type promises %s", r.GetId(), quotedName(s), lag.Round(time.Millisecond), rpo)
+			"replica %s of share %s lags %s, %s %s", r.GetId(), quotedName(s), lag.Round(time.Millisecond), promiser(r), rpo)
 	}
+}
+
+func promiser(r *tarnv1.Replica) string {
+	if raftfsm.IsOffsite(r) {
+		return "its off-site RPO is"
+	}
+	return "its type promises"
 }

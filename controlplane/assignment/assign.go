@@ -1,6 +1,7 @@
 package assignment
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 	"time"
@@ -21,7 +22,9 @@ const (
 
 // facts holds the input from which the assignments of one share's replicas are computed.
 type facts struct {
-	share    *tarnv1.Share
+	share *tarnv1.Share
+	// group is the share of a member's group, and nil for other shares.
+	group    *tarnv1.Share
 	replicas []*tarnv1.Replica
 	// snapshots of the share, oldest first.
 	snapshots []*tarnv1.Snapshot
@@ -45,6 +48,11 @@ func RPO(share *tarnv1.Share) time.Duration {
 	return extraspec.DefaultRPO
 }
 
+// ReplicaRPO returns how far one copy of a share may be behind.
+func ReplicaRPO(share *tarnv1.Share, r *tarnv1.Replica) time.Duration {
+	return cmp.Or(r.GetOffsite().GetRpo().AsDuration(), RPO(share))
+}
+
 // Cadence returns the time between two snapshots of a share that is written: a quarter of its
 // RPO, but 1 s at the least and 5 min at the most. It is 1 s while a promotion is prepared.
 func Cadence(share *tarnv1.Share) time.Duration {
@@ -65,6 +73,8 @@ func role(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Role {
 		return tarnv1.Role_ROLE_DELETING
 	case raftfsm.Unmanaging(r.GetStatus()):
 		return tarnv1.Role_ROLE_RELEASING
+	case raftfsm.Recovering(share):
+		return tarnv1.Role_ROLE_SECONDARY
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_ACTIVE && owner:
 		return tarnv1.Role_ROLE_ACTIVE
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_ACTIVE:
@@ -125,7 +135,10 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		a.Root.Revision = revision
 	}
 	if a.Role == tarnv1.Role_ROLE_SECONDARY {
-		a.Source = f.source(fencing.GetOwnerReplicaId())
+		a.Source = f.source(cmp.Or(fencing.GetRecoveringFrom(), fencing.GetOwnerReplicaId()))
+	}
+	if raftfsm.IsOffsite(r) {
+		f.fillOffsite(a, r)
 	}
 	return a
 }
@@ -210,7 +223,7 @@ func (f *facts) wantedSnapshots(r *tarnv1.Replica) (keep, remove []*tarnv1.Wante
 
 func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 	e := &tarnv1.Exports{
-		Revision: f.share.GetAccessRevision(), Fsid: r.GetId(), Squash: extraspec.Squash(f.share.GetExtraSpecs()),
+		Revision: f.share.GetAccessRevision(), Fsid: r.GetId(), Squash: extraspec.Squash(f.share.GetExtraSpecs()), Member: f.group != nil,
 	}
 	e.ShareServer = f.shareServer(r)
 	if role == tarnv1.Role_ROLE_ACTIVE && hasAddress(f.share, r) {

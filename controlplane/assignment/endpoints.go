@@ -33,6 +33,9 @@ func (f *facts) knowsShareServers(r *tarnv1.Replica) bool {
 // service returns the endpoint of the share's service address on r; nil if the share has none, or has
 // it in another subnet than r's.
 func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {
+	if f.group != nil {
+		return f.memberService()
+	}
 	a := f.share.GetServiceAddress()
 	switch {
 	case f.pool != nil:
@@ -49,6 +52,22 @@ func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {
 	if grace := extraspec.LockGrace(f.share.GetExtraSpecs()); grace > 0 {
 		e.LockGrace = durationpb.New(grace)
 	}
+	return e
+}
+
+// memberService returns the endpoint of a member at its group's service address. It is nil if the group has
+// none, or if the member is not mounted below the group's root.
+func (f *facts) memberService() *tarnv1.Endpoint {
+	below, inside := strings.CutPrefix(f.share.GetPath(), f.group.GetPath()+"/")
+	if f.group.GetTree().GetOwnPaths() {
+		below, inside = f.share.GetMemberName(), true
+	}
+	root := facts{share: f.group, pool: f.pool}
+	e := root.service(&tarnv1.Replica{Id: f.group.GetFencing().GetOwnerReplicaId()})
+	if e == nil || !inside {
+		return nil
+	}
+	e.Path += "/" + below
 	return e
 }
 

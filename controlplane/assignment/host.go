@@ -93,8 +93,9 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 	}
 	if raftfsm.IsMember(share) {
 		f.rules = append(f.rules, groupRules(view, share, f.rules)...)
+		f.group, _ = view.Share(share.GetGroupId())
 	}
-	if a := share.GetServiceAddress(); a != nil {
+	if a := cmp.Or(f.group, share).GetServiceAddress(); a != nil {
 		f.pool, _ = view.AddressPool(a.GetPoolId())
 		f.network, _ = view.ShareNetwork(share.GetShareNetworkId())
 	}

@@ -22,7 +22,8 @@ import (
 const (
 	firstPause = 50 * time.Millisecond
 	longPause  = 2 * time.Second
-	// electionPause caps the backoff during a leader election, because leases keep expiring meanwhile.
+	// electionPause caps the backoff of lease renewals, and of all calls during a leader election, because
+	// leases keep expiring meanwhile.
 	electionPause = 400 * time.Millisecond
 )
 
@@ -50,7 +51,7 @@ func (f *follower) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		req.Header().Set(DirectHeader, "yes") // be redirected, so that the next request goes straight to the leader
 		// A lease renewal must not wait for a write of NodesFile.
-		if f.cfg.NodesFile != "" && req.Spec().Procedure != tarnv1connect.AgentServiceRenewLeaseProcedure {
+		if f.cfg.NodesFile != "" && !renewsLease(req) {
 			req.Header().Set(NodesHeader, "yes")
 		}
 		if f.cfg.Token != "" {
@@ -130,7 +131,7 @@ func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
 		if !sleep(ctx, pause/2+rand.N(pause/2+1)) {
 			return nil, err
 		}
-		if pause = min(2*pause, longPause); c.electing() {
+		if pause = min(2*pause, longPause); c.electing() || renewsLease(c.req) {
 			pause = min(pause, electionPause)
 		}
 	}
@@ -214,6 +215,10 @@ func (c *call) warn(all []string) {
 func hasKey(req connect.AnyRequest) bool {
 	procedure := req.Spec().Procedure
 	return !strings.HasPrefix(procedure, "/"+tarnv1connect.AgentServiceName+"/") && !strings.HasPrefix(procedure, "/"+tarnv1connect.JoinServiceName+"/")
+}
+
+func renewsLease(req connect.AnyRequest) bool {
+	return req.Spec().Procedure == tarnv1connect.AgentServiceRenewLeaseProcedure
 }
 
 // mayHaveRun reports whether a call that failed with a retryable error may still have taken effect.

@@ -15,6 +15,7 @@ import (
 const (
 	dialTimeout      = 2 * time.Second
 	handshakeTimeout = 3 * time.Second
+	idleTimeout      = 90 * time.Second
 	// A node that vanished without a reset is noticed after the sum of the two.
 	pingAfter   = 3 * time.Second
 	pingTimeout = 2 * time.Second
@@ -33,7 +34,7 @@ func newTransport(conf *tls.Config) *http.Transport {
 		Protocols:           protocols,
 		ForceAttemptHTTP2:   true,
 		MaxIdleConnsPerHost: 4,
-		IdleConnTimeout:     90 * time.Second,
+		IdleConnTimeout:     idleTimeout,
 		HTTP2:               &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingTimeout},
 	}
 }

@@ -20,12 +20,13 @@ const (
 	Operator                      // administrator of the cluster
 	agent                         // storage host
 	ControlNode                   // control-plane node
+	Offsite                       // off-site host
 	anonymous                     // caller without a certificate or token
 )
 
 const (
 	readers       = Reader | Member | Operator
-	authenticated = readers | agent | ControlNode
+	authenticated = readers | agent | ControlNode | Offsite
 )
 
 // methods returns the authorization table, keyed by procedure. Calls of a procedure that is not in it
@@ -45,6 +46,8 @@ func grantOf(id identity.Identity) grant {
 		return ControlNode
 	case identity.RoleAgent:
 		return agent
+	case identity.RoleOffsite:
+		return Offsite
 	case identity.RoleOperator:
 		return Operator
 	case identity.RoleClient:

@@ -64,6 +64,12 @@ func (c *checker) sizeGiB(field string, v int64) {
 	}
 }
 
+func (c *checker) idFilter(field string, ids []string) {
+	if len(ids) > MaxPage {
+		c.fail(field, "has %d ids, %d are allowed", len(ids), MaxPage)
+	}
+}
+
 func (c *checker) page(limit int32, token string) {
 	if limit < 0 || limit > MaxPage {
 		c.fail("limit", "is %d, 0 to %d are allowed", limit, MaxPage)

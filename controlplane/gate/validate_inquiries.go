@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -49,6 +50,14 @@ func addInquiryRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.SetReplicaKeepRequest) {
 		c.id("id", m.GetId())
 		c.keep(m.GetKeep())
+	})
+	on(r, func(c *checker, m *tarnv1.SetReplicaOffsiteRequest) {
+		c.id("id", m.GetId())
+		c.offsite(m.GetOffsite())
+	})
+	on(r, func(c *checker, m *tarnv1.RecoverReplicaRequest) {
+		c.id("id", m.GetId())
+		c.name("host", m.GetHost())
 	})
 	on(r, func(c *checker, m *tarnv1.ListDivergentCopiesRequest) {
 		c.optionalID("share_id", m.GetShareId())
@@ -131,4 +140,18 @@ func ruleOf(err error) string {
 		return bad.Violations[0].GetRule()
 	}
 	return err.Error()
+}
+
+func (c *checker) offsite(m *tarnv1.Offsite) {
+	c.span("offsite.rpo", m.GetRpo(), time.Second, extraspec.MaxOffsiteRPO)
+	hours, err := extraspec.ParseHours(m.GetHours())
+	if err != nil {
+		c.fail("offsite.hours", "%v", err)
+	}
+	if rpo := cmp.Or(m.GetRpo().AsDuration(), extraspec.OffsiteRPO); rpo <= hours.Gap() {
+		c.fail("offsite.rpo", "is %s, and would be missed every day: the hours leave a gap of %s", rpo, hours.Gap())
+	}
+	if m.GetRateLimit() < 0 {
+		c.fail("offsite.rate_limit", "must not be negative")
+	}
 }

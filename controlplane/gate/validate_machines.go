@@ -59,7 +59,9 @@ func (c *checker) registration(m *tarnv1.RegisterRequest) {
 	c.hostName("host.name", h.GetName())
 	c.hostName("host.backend", h.GetBackend())
 	c.name("host.availability_zone", h.GetAvailabilityZone())
-	c.address("host.address", h.GetAddress())
+	if !h.GetOffsite() {
+		c.address("host.address", h.GetAddress())
+	}
 	if h.GetGossipAddress() != "" {
 		c.addrPort("host.gossip_address", h.GetGossipAddress())
 	}
@@ -205,12 +207,12 @@ func (c *checker) joinToken(m *tarnv1.CreateJoinTokenRequest) {
 		if m.GetNodeId() != "" {
 			c.fail("node_id", "is for agents and control nodes")
 		}
-	case identity.RoleAgent, identity.RoleControl:
+	case identity.RoleAgent, identity.RoleControl, identity.RoleOffsite:
 		if m.GetProjectId()+m.GetProjectRole() != "" {
 			c.fail("project_id", "and project_role are for clients")
 		}
 	default:
-		c.fail("role", "is %q, agent, control and client are allowed", m.GetRole())
+		c.fail("role", "is %q, agent, offsite, control and client are allowed", m.GetRole())
 	}
 }
 

@@ -39,8 +39,12 @@ func addShareRules(r rules) {
 		c.optionalID("share_type_id", m.GetShareTypeId())
 		c.optionalID("snapshot_id", m.GetSnapshotId())
 		c.optionalID("group_id", m.GetGroupId())
+		c.idFilter("ids", m.GetIds())
+		if m.GetOffset() < 0 || m.GetOffset() > 0 && m.GetPageToken() != "" {
+			c.fail("offset", "is %d; it must not be negative, and goes with the first page only", m.GetOffset())
+		}
 		if !slices.Contains(shareSorts(), strings.TrimPrefix(m.GetSort(), "-")) {
-			c.fail("sort", "is %q, created_at, name and size_gib are known, each with a leading - for descending", m.GetSort())
+			c.fail("sort", "is %q, created_at, name, size_gib and condition are known, each with a leading - for descending", m.GetSort())
 		}
 	})
 	on(r, func(c *checker, m *tarnv1.UpdateShareRequest) {
@@ -155,6 +159,7 @@ func addReplicaRules(r rules) {
 		c.metadata(m.GetMetadata())
 		c.optionalName("only_host", m.GetOnlyHost())
 		c.keep(m.GetKeep())
+		c.offsite(m.GetOffsite())
 		c.optionalID("replaces", m.GetReplaces())
 		if c.optionalRoot("dataset", m.GetDataset(), true); m.GetDataset() != "" && (m.GetOnlyHost() == "" || m.GetFromDataset() != "") {
 			c.fail("dataset", "needs only_host, and names a new dataset: leave from_dataset out")
@@ -176,6 +181,10 @@ func addReplicaRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.ListReplicasRequest) {
 		c.page(m.GetLimit(), m.GetPageToken())
 		c.optionalID("share_id", m.GetShareId())
+		c.idFilter("share_ids", m.GetShareIds())
+		if m.GetShareId() != "" && len(m.GetShareIds()) > 0 {
+			c.fail("share_ids", "give share_id or share_ids, not both")
+		}
 	})
 	on(r, (*checker).promotion)
 	on(r, func(c *checker, m *tarnv1.CancelPromotionRequest) {
@@ -258,7 +267,7 @@ func (c *checker) resettable(s tarnv1.Status) {
 }
 
 // shareSorts returns the sort keys of ListShares. "" means created_at.
-func shareSorts() []string { return []string{"", "created_at", "name", "size_gib"} }
+func shareSorts() []string { return []string{"", "created_at", "name", "size_gib", "condition"} }
 
 func (c *checker) optionalDataset(field, v string) {
 	if v != "" {

@@ -175,10 +175,16 @@ func (ca *CA) Issue(s Subject, pub crypto.PublicKey) ([]byte, error) {
 	return encodeCert(der), nil
 }
 
+// offsiteTTL lets an off-site host stay away for a year, even if it leaves just before a renewal.
+const offsiteTTL = 4 * 365 * 24 * time.Hour
+
 func (ca *CA) leafTemplate(s Subject) (*x509.Certificate, error) {
 	serial, err := newSerial()
 	if err != nil {
 		return nil, err
+	}
+	if s.Role == RoleOffsite {
+		s.TTL = cmp.Or(s.TTL, offsiteTTL)
 	}
 	s.TTL = cmp.Or(s.TTL, DefaultTTL)
 	now := time.Now()

@@ -22,12 +22,13 @@ const (
 	RoleAgent    Role = "agent"    // the agent of one storage host
 	RoleClient   Role = "client"   // a user of one project
 	RoleOperator Role = "operator" // administrates the cluster
+	RoleOffsite  Role = "offsite"  // the agent of a host that only keeps copies, and only dials out
 )
 
-// Valid reports whether r is one of the four roles.
+// Valid reports whether r is one of the roles.
 func (r Role) Valid() bool {
 	switch r {
-	case RoleControl, RoleAgent, RoleClient, RoleOperator:
+	case RoleControl, RoleAgent, RoleClient, RoleOperator, RoleOffsite:
 		return true
 	}
 	return false

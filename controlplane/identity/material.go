@@ -240,6 +240,9 @@ func verifyServer(cs tls.ConnectionState, roots *x509.CertPool) error {
 		Roots:     roots,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return fmt.Errorf("verify server: %w; check the clock of this machine with `timedatectl`", err)
+	}
 	if err != nil {
 		return fmt.Errorf("verify server: %w", err)
 	}

@@ -1,6 +1,8 @@
 package notify
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -196,3 +199,15 @@ func cut(text string, limit int) string {
 }
 
 func isCritical(p *tarnv1.Problem) bool { return p.GetSeverity() == tarnv1.Severity_SEVERITY_CRITICAL }
+
+// Tell sends one message about problems from a host that has no control plane. Without problems it is a test.
+func Tell(ctx context.Context, url, cluster, host string, began, ended []*tarnv1.Problem) error {
+	m := TestMessage(cluster, host)
+	if len(began)+len(ended) > 0 {
+		m = changes{began: began, ended: ended}.message(cluster, host)
+	}
+	if to, err := ParseURL(url); err == nil && to.Kind == kindHeartbeat {
+		return errors.New("a heartbeat carries no message; use mail, ntfy or a webhook")
+	}
+	return Sender{}.Send(ctx, &raftv1.ReceiverRecord{Url: url}, m)
+}

@@ -23,6 +23,9 @@ func (s *State) Following(rep *tarnv1.Replica, ownerID string, now time.Time) *t
 	if ownerID == "" || rep.GetId() == ownerID {
 		return orNil(o, r)
 	}
+	if synced := rep.GetOffsite().GetSyncedAt(); o.GetLag() == nil && synced != nil {
+		o.Lag = durationpb.New(max(0, now.Sub(synced.AsTime())))
+	}
 	if o.GetLag() == nil {
 		setMinimumLag(o, rep, r, since, now)
 	}

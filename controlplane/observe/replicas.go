@@ -21,25 +21,28 @@ func (t replicaTable) get(id string) *ReplicaSeen {
 	return row.seen
 }
 
-func (t replicaTable) on(hostID string) (rows []replicaRow) {
-	t.tree.Ascend(func(row replicaRow) bool {
-		if row.seen.HostID == hostID {
-			rows = append(rows, row)
-		}
-		return true
-	})
-	return rows
-}
-
 // note replaces the report on a replica; nil forgets it. The caller has the lock.
 func (s *State) note(id string, seen *ReplicaSeen) {
+	var old replicaRow
 	if seen == nil {
-		s.replicas.tree.Delete(replicaRow{id: id})
+		old, _ = s.replicas.tree.Delete(replicaRow{id: id})
 		delete(s.news, id)
-		return
+	} else {
+		old, _ = s.replicas.tree.ReplaceOrInsert(replicaRow{id, seen})
+		s.news[id] = struct{}{}
 	}
-	s.replicas.tree.ReplaceOrInsert(replicaRow{id, seen})
-	s.news[id] = struct{}{}
+	switch {
+	case old.seen != nil && seen != nil && old.seen.HostID == seen.HostID:
+		return
+	case old.seen != nil:
+		delete(s.onHost[old.seen.HostID], id)
+	}
+	if seen != nil {
+		if s.onHost[seen.HostID] == nil {
+			s.onHost[seen.HostID] = map[string]struct{}{}
+		}
+		s.onHost[seen.HostID][id] = struct{}{}
+	}
 }
 
 // TakeNews returns the ids of the replicas with a new report since the previous call. Only one

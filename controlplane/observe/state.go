@@ -43,7 +43,8 @@ type State struct {
 	since    time.Time
 	hosts    map[string]*HostSeen
 	replicas replicaTable
-	news     map[string]struct{} // see TakeNews
+	onHost   map[string]map[string]struct{} // the ids in replicas, by the host that reported them
+	news     map[string]struct{}            // see TakeNews
 	began    map[moment]time.Time
 	pauses   pauses
 	stonith  map[string]StonithResult
@@ -79,6 +80,8 @@ type HostSeen struct {
 	OrphansAt uint64
 	// Purges are the host's reports on divergent copies that it has to destroy.
 	Purges []*tarnv1.PurgeReport
+	// HeldOrders wait for the hold time of an off-site host.
+	HeldOrders []*tarnv1.HeldOrder
 	// Gossip is the host's report on the gossip ring; nil if it has none.
 	Gossip *tarnv1.GossipState
 	// Unreachable is when the host failed to answer the leader after this report; zero if it did not.
@@ -138,6 +141,7 @@ func (s *State) reset(since time.Time) {
 	s.since = since
 	s.hosts = make(map[string]*HostSeen)
 	s.replicas, s.news = newReplicaTable(), map[string]struct{}{}
+	s.onHost = make(map[string]map[string]struct{})
 	s.began = make(map[moment]time.Time)
 	s.stonith = make(map[string]StonithResult)
 	s.others = make(map[string]time.Time)
@@ -195,7 +199,7 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 		HostID: req.GetHostId(), SessionID: req.GetSessionId(), At: now, Full: req.GetFull(),
 		FenceClass: req.GetFenceClass(), FenceTrouble: req.GetFenceTrouble(), AssignmentsRevision: req.GetAssignmentsRevision(), sequence: req.GetSequence(),
 		Pools: make(map[string]*tarnv1.PoolReport), Purges: req.GetPurges(), Gossip: req.GetGossip(),
-		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(),
+		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(), HeldOrders: req.GetHeldOrders(),
 	}
 	if req.GetOrphansKnown() {
 		h.Orphaned, h.Unknown, h.OrphansTold = req.GetOrphanedCopies(), req.GetUnknownReplicas(), true
@@ -228,9 +232,9 @@ func (s *State) storeReplicas(hostID string, req *tarnv1.ReportRequest, now time
 	if !req.GetFull() {
 		return
 	}
-	for _, row := range s.replicas.on(hostID) {
-		if !named[row.id] {
-			s.note(row.id, nil)
+	for id := range s.onHost[hostID] {
+		if !named[id] {
+			s.note(id, nil)
 		}
 	}
 }
@@ -271,10 +275,10 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 
 // markStale marks the replica reports from a host's previous session as stale.
 func (s *State) markStale(hostID string) {
-	for _, row := range s.replicas.on(hostID) {
-		old := *row.seen
+	for id := range s.onHost[hostID] {
+		old := *s.replicas.get(id)
 		old.Stale = true
-		s.note(row.id, &old)
+		s.note(id, &old)
 	}
 }
 

@@ -49,6 +49,8 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_ERROR, critical, "TarnReplicaError", "TarnReplicaError"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS, critical, "TarnCertificateEnds", "TarnCertificateEnds"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, warning, "TarnWritesLost", "TarnWritesLost"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, warning, AnyAlert, "Held order"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_HOME_SILENT, warning, AnyAlert, "Silent home"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED, warning, "TarnHostRefused", "TarnHostRefused"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE, warning, AnyAlert, "TarnHostDown"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, warning, AnyAlert, "Lost quorum"},

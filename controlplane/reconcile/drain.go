@@ -126,7 +126,7 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		ShareID: shareID, Name: share.GetName(), ReplicationType: share.GetReplicationType(),
 		Promoting: raftfsm.Unsettled(share) || f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_ACTIVE || f.GetPreparing() != nil && !f.GetPreparing().GetCancelled(),
 	}
-	for _, rep := range r.view.ReplicasOfShare(shareID) {
+	for _, rep := range r.facts(share).atHome() {
 		h := r.hostForDrain(rep.GetHostId())
 		_, silent := r.hostSilence(rep.GetHostId())
 		state, _ := r.view.WorstCopy(share, rep)

@@ -112,6 +112,10 @@ func (t *copyTree) follow(c *raftv1.ChangeGroup) {
 	for _, m := range t.members {
 		rep, name := t.byMember[m.GetMemberName()], m.GetMemberName()
 		switch {
+		case raftfsm.IsOffsite(t.root): // its datasets are named by their ids
+			if rep == nil && t.view.ShareStatus(m) == tarnv1.Status_STATUS_AVAILABLE && len(c.GetCopies()) < copiesAtOnce {
+				c.Copies = append(c.Copies, &raftv1.MemberCopy{ShareId: m.GetId(), BesideReplicaId: t.root.GetId()})
+			}
 		case rep == nil:
 			if t.hasRoomFor(name) && t.settledAbove(name) && t.view.ShareStatus(m) == tarnv1.Status_STATUS_AVAILABLE && len(c.GetCopies()) < copiesAtOnce {
 				c.Copies = append(c.Copies, &raftv1.MemberCopy{ShareId: m.GetId(), BesideReplicaId: t.root.GetId()})

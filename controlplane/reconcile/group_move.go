@@ -102,7 +102,7 @@ func (r *round) count(group *tarnv1.Share, b *ballot) []*raftv1.Command {
 		return []*raftv1.Command{r.command(&raftv1.Command{Verb: &raftv1.Command_CancelPromotion{CancelPromotion: b.cancel}})}
 	case len(b.begins) == voters:
 		return []*raftv1.Command{r.command(b.begins[group.GetId()])}
-	case len(b.activations) == voters:
+	case len(b.activations) == voters && (len(left) == 0 || r.leftBehindHaveStopped(r.facts(group))):
 		return []*raftv1.Command{r.activateGroup(group, b, left)}
 	case len(b.activations)+len(b.proofs) == voters:
 		for _, proof := range b.proofs {
@@ -111,6 +111,15 @@ func (r *round) count(group *tarnv1.Share, b *ballot) []*raftv1.Command {
 		return b.proofs
 	}
 	return nil
+}
+
+// leftBehindHaveStopped reports whether the members that a forced promotion leaves out take no more writes. They
+// acknowledge no demotion, so unless the whole host is known to have stopped, their leases have to end.
+func (r *round) leftBehindHaveStopped(group *shareFacts) bool {
+	r.fenced = append(r.fenced, group.fencing)
+	wait := r.policy.Wait(r.view)
+	return group.fencing.GetProof() != tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK ||
+		r.obs.LeaseExpired(group.replica(group.owner()).GetHostId(), wait) || r.obs.ShareLeaseExpired(group.fencing, wait)
 }
 
 // activateGroup returns the command that gives all members to the new owner. left names those that stay behind.

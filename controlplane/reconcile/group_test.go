@@ -133,12 +133,17 @@ func (w *world) checkGroup(group *tarnv1.Share) {
 
 // groupWorld has the group "s" on host a with the given members, and its copy on b.
 func groupWorld(t fataler, members ...string) *world {
+	return groupWorldWith(t, map[string]string{}, members...)
+}
+
+func groupWorldWith(t fataler, specs map[string]string, members ...string) *world {
 	w := newWorld(t)
+	specs["driver_handles_share_servers"], specs["replication_type"] = "false", "dr"
 	for _, name := range []string{"a", "b", "c"} {
 		w.addHost(name, "z"+name, tarnv1.FenceClass_FENCE_CLASS_HELPER)
 	}
 	w.must(&raftv1.Command{Verb: &raftv1.Command_PutShareType{PutShareType: &raftv1.PutShareType{ShareType: &tarnv1.ShareType{
-		Id: "tree", Name: "tree", ExtraSpecs: map[string]string{"driver_handles_share_servers": "false", "replication_type": "dr"},
+		Id: "tree", Name: "tree", ExtraSpecs: specs,
 	}}}})
 	w.must(&raftv1.Command{Verb: &raftv1.Command_CreateShare{CreateShare: &raftv1.CreateShare{
 		Share: &tarnv1.Share{
@@ -288,4 +293,34 @@ func TestOnlyAnOperatorLeavesAMemberBehind(t *testing.T) {
 	if w.run(40 * time.Second); w.ownerHost(w.group()) != "b" || len(w.fsm.View().MembersOf(w.group())) != 1 {
 		t.Errorf("the group has not moved with its one member that has a copy: %v", w.group().GetFencing())
 	}
+}
+
+func TestGroupFailsOverAndIsDrainedAsOne(t *testing.T) {
+	w := groupWorldWith(t, map[string]string{"tarn:auto_failover": "5m"}, "x", "x/y")
+	w.hosts["a"].cut = true
+	if w.run(2 * time.Minute); w.ownerHost(w.group()) != "b" {
+		t.Fatalf("the group has not failed over: %v", w.group().GetFencing())
+	}
+	w.calm([]string{"a", "b", "c"})
+	w.must(replacement("b", nil))
+	if w.run(5 * time.Minute); w.ownerHost(w.group()) == "b" {
+		t.Fatalf("the drain has not moved the group: %q", w.drainObstacles("b"))
+	}
+	w.checkCopied()
+}
+
+func TestGroupSnapshotDoesNotWaitForAMemberThatHasLeft(t *testing.T) {
+	w := groupWorld(t, "x", "y")
+	w.hosts["a"].cut = true
+	if r := w.addSnapshot("s", "one"); r.Err != nil {
+		t.Fatal(r.Err)
+	}
+	gone := w.fsm.View().MembersOf(w.group())[0].GetId()
+	w.must(&raftv1.Command{Verb: &raftv1.Command_ChangeGroup{ChangeGroup: &raftv1.ChangeGroup{GroupId: "s", Epoch: 1, Departed: []string{gone}}}})
+	for whole := range w.fsm.View().SnapshotsOfShare("s") {
+		if parts := w.fsm.View().MemberSnapshots(whole); len(parts) == 1 && whole.GetGroupSize() == 2 && parts[0].GetGroupSize() == 2 {
+			return
+		}
+	}
+	t.Error("the snapshot waits for three parts")
 }

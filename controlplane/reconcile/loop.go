@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/observe"
@@ -20,7 +23,7 @@ type State interface {
 }
 
 // Proposer writes to the log, with the proposer's id and term. Its errors are those of
-// consensus.Node.
+// consensus.Node. It is called concurrently.
 type Proposer interface {
 	Propose(ctx context.Context, cmd *raftv1.Command) (*raftfsm.Result, error)
 }
@@ -166,25 +169,58 @@ func (l *Loop) plan(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	return commands
 }
 
-// round plans the commands that are due and proposes them one by one. It returns the time spent on
+// round plans the commands that are due and proposes them in their order. It returns the time spent on
 // planning.
 func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Duration, err error) {
 	now := time.Now()
 	commands := l.plan(view, now)
 	thought = time.Since(now)
-	proposed := 0
 	due := l.past.due(commands, now)
-	for i, cmd := range due {
-		result, err := l.cfg.Proposer.Propose(ctx, cmd)
-		if err != nil {
-			l.past.forget(due[i:])
+	for left := due; len(left) > 0; {
+		n := independent(left)
+		if err := l.proposeAll(ctx, left[:n]); err != nil {
+			l.past.forget(left)
 			return thought, err
 		}
-		proposed++
-		l.after(cmd, result)
+		left = left[n:]
 	}
-	l.cfg.Measure(thought, proposed)
+	l.cfg.Measure(thought, len(due))
 	return thought, nil
+}
+
+// proposalsAtOnce limits the commands that wait for the log at one time.
+const proposalsAtOnce = 64
+
+// independent returns how many of the first commands may be applied in any order: at least one. New
+// replicas, automatic failovers and activations may, since none relies on another command of its round.
+func independent(commands []*raftv1.Command) int {
+	commands = commands[:min(len(commands), proposalsAtOnce)]
+	n := slices.IndexFunc(commands, func(c *raftv1.Command) bool {
+		return c.GetCreateReplica() == nil && c.GetActivate() == nil && !c.GetPromoteReplica().GetAutomatic()
+	})
+	if n < 0 {
+		return len(commands)
+	}
+	return max(n, 1)
+}
+
+// proposeAll proposes commands at the same time, so that they share writes and round trips.
+func (l *Loop) proposeAll(ctx context.Context, commands []*raftv1.Command) error {
+	results := make([]*raftfsm.Result, len(commands))
+	var all errgroup.Group
+	for i, cmd := range commands {
+		all.Go(func() (err error) {
+			results[i], err = l.cfg.Proposer.Propose(ctx, cmd)
+			return err
+		})
+	}
+	err := all.Wait()
+	for i, result := range results {
+		if result != nil {
+			l.after(commands[i], result)
+		}
+	}
+	return err
 }
 
 func (l *Loop) after(cmd *raftv1.Command, result *raftfsm.Result) {

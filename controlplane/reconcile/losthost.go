@@ -85,7 +85,7 @@ func (r *round) chooseTarget(s *shareFacts) ShareForecast {
 	}
 	var refusals []string
 	var obstacles []tarnv1.FailoverObstacle
-	for _, rep := range s.replicas {
+	for _, rep := range s.atHome() {
 		if rep.GetId() == s.owner() {
 			continue
 		}

@@ -101,6 +101,27 @@ func TestDeletingOneOfThreeLeavesOne(t *testing.T) {
 	}
 }
 
+// Without the new brick, the first would never get the write that it missed during the replacement.
+func TestDeletionWaitsUntilAReplacementRuns(t *testing.T) {
+	w := three(t)
+	w.cut[[2]string{"a", "b"}], w.cut[[2]string{"a", "c"}] = true, true
+	w.write()
+	clear(w.cut)
+	if err := w.replace(w.replicaOn("s", "b"), "d"); err != nil {
+		t.Fatal(err)
+	}
+	for _, host := range []string{"a", "c", "d"} {
+		refusedWith(t, w.command(deleteOf(w.replicaOn("s", host))), "has not begun to be filled")
+	}
+	for len(raftfsm.InSlots(w.share(), raftfsm.SlotMarking)) > 0 {
+		w.run(tick)
+	}
+	w.must(deleteOf(w.replicaOn("s", "d")))
+	if got := hostsOf(w.calm()); got != "a" {
+		t.Errorf("%q remains, want a", got)
+	}
+}
+
 func TestMirrorRefusals(t *testing.T) {
 	w := three(t)
 	refusedWith(t, w.grow("d", "a"), "never a fourth")

@@ -141,7 +141,7 @@ func (r *round) objection(s *shareFacts, loss *tarnv1.LossReport) string {
 
 // replicaHolding returns the id of a reachable secondary that has the snapshot; "" if there is none.
 func (r *round) replicaHolding(s *shareFacts, lost *tarnv1.LostSnapshot) string {
-	for _, rep := range s.replicas {
+	for _, rep := range s.atHome() {
 		if rep.GetId() != s.owner() && r.obs.Heard(rep.GetHostId()) && hasSnapshot(s.report(rep.GetId()), lost.GetSnapshotId(), lost.GetGuid()) {
 			return rep.GetId()
 		}

@@ -54,7 +54,7 @@ func (r *round) transition(rep *tarnv1.Replica) *raftv1.ReplicaTransition {
 func changes(t *raftv1.ReplicaTransition) bool {
 	return t.GetStatus() != 0 || t.GetReplicaState() != 0 || t.GetGone() || t.GetError() != nil || t.GetClearError() || t.GetEndManualState() ||
 		t.GetSetExportLocations() || t.GetSetRuleErrors() || t.GetSetDivergentCopies() ||
-		t.AppliedAccessRevision != nil || t.AppliedSizeGib != nil || t.HeadGuid != nil || t.GetDataset() != ""
+		t.AppliedAccessRevision != nil || t.AppliedSizeGib != nil || t.HeadGuid != nil || t.GetDataset() != "" || t.GetSyncedAt() != nil
 }
 
 // followMove adds to t a new name or mountpoint that the host of a replica in place has reported.
@@ -194,7 +194,7 @@ func (r *round) replicaState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.
 	if !s.hasSecondaries() || s.owner() == rep.GetId() || (s.fenced() && s.fencing.GetTargetReplicaId() == rep.GetId()) {
 		return
 	}
-	if want := r.measuredState(s, rep, report, status); want != rep.GetReplicaState() {
+	if want := r.measuredState(s, rep, report, status, t); want != rep.GetReplicaState() {
 		t.ReplicaState = want
 		if rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && r.view.CommandVersion() >= raftfsm.Version8 {
 			t.BehindSince = timestamppb.New(r.now.Add(-r.obs.BehindFor(rep)))
@@ -212,7 +212,7 @@ func (s *shareFacts) hasSecondaries() bool {
 	return t == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE || t == tarnv1.ReplicationType_REPLICATION_TYPE_DR
 }
 
-func (r *round) measuredState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status) tarnv1.ReplicaState {
+func (r *round) measuredState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status, t *raftv1.ReplicaTransition) tarnv1.ReplicaState {
 	const (
 		inSync    = tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
 		outOfSync = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
@@ -220,6 +220,10 @@ func (r *round) measuredState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1
 	switch {
 	case fatal(report):
 		return tarnv1.ReplicaState_REPLICA_STATE_ERROR
+	case raftfsm.IsOffsite(rep) && status == tarnv1.Status_STATUS_AVAILABLE:
+		if r.offsiteInSync(s, rep, report, t) {
+			return inSync
+		}
 	case len(report.GetDifferingProperties()) > 0:
 		return outOfSync
 	case rep.GetReplicaState() == inSync && r.staysInSync(s, rep, report):

@@ -49,7 +49,7 @@ func (r *round) settleRestored(s *shareFacts) {
 	}
 	var newest *epochReport
 	var heard []string
-	for _, rep := range s.replicas {
+	for _, rep := range s.atHome() {
 		said, ok := reportedEpoch(rep, s.report(rep.GetId()))
 		if !ok {
 			continue
@@ -138,6 +138,9 @@ func (r *round) proposeFound(s *shareFacts, found *raftv1.FoundEpochs) {
 // describeUnsettled returns the reason why a restored share is waiting, with advice for the operator.
 func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 	f := s.fencing
+	if raftfsm.Recovering(s.Share) {
+		return "its data, from the off-site replica " + r.describeReplica(s, f.GetRecoveringFrom(), detail)
+	}
 	if text := r.describeUndecided(s, detail); text != "" {
 		return text
 	}

@@ -64,7 +64,7 @@ func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now tim
 
 func (r *round) step() []*raftv1.Command {
 	r.batch, r.queued = &raftv1.Transitions{}, map[string][]string{}
-	r.groups, r.spoken = map[string]*ballot{}, map[string]bool{}
+	r.groups, r.spoken, r.recovered = map[string]*ballot{}, map[string]bool{}, map[string]bool{}
 	r.updateHostStates()
 	r.finishPurges()
 	r.finishRemovals()
@@ -103,11 +103,13 @@ type round struct {
 	moves *moves
 	// queued are the shares whose promotion by a drain has to wait, by the owner's host.
 	queued map[string][]string
-	// fenced are the promotions that have stopped an owner whose pool is lost.
+	// fenced are the promotions that have stopped an owner whose host may go on renewing other leases.
 	fenced []*tarnv1.Fencing
 	// groups has the share groups that the round has visited; spoken those that got a message about a promotion.
 	groups map[string]*ballot
 	spoken map[string]bool
+	// recovered has the shares and groups whose recovery the round has looked at.
+	recovered map[string]bool
 	// inv is built when a drain needs it.
 	inv *schedule.Inventory
 	// supposed replaces the stored record of its host in the preview of a drain.
@@ -211,6 +213,7 @@ func (r *round) share(share *tarnv1.Share) {
 	r.finishRootChange(s)
 	r.finishRevert(s)
 	r.settleRestored(s)
+	r.endRecovery(s)
 	r.updateIsolation(s)
 	r.failover(s)
 	r.stepPromotion(s)

@@ -30,7 +30,7 @@ func (r *round) allHostsReported() bool {
 	for h := range r.view.Hosts() {
 		// A list made before the host learned of the restore does not count.
 		revision, _ := r.view.HostRevision(h.GetId())
-		if seen := r.obs.Hosts[h.GetId()]; seen == nil || !seen.OrphansTold || seen.OrphansAt < revision {
+		if seen := r.obs.Hosts[h.GetId()]; !h.GetOffsite() && (seen == nil || !seen.OrphansTold || seen.OrphansAt < revision) {
 			return false
 		}
 	}
@@ -46,7 +46,7 @@ func (r *round) newUnknownReplicas(s *shareFacts, known uint64) []*tarnv1.Unknow
 	}
 	var out []*tarnv1.UnknownReplica
 	for _, u := range r.unknownByShare()[s.GetId()] {
-		if u.GetEpoch() > known && u.GetEpoch() <= lastEpoch && !alreadyRecorded(s.Share, u) {
+		if h, _ := r.view.Host(u.GetHostId()); !h.GetOffsite() && u.GetEpoch() > known && u.GetEpoch() <= lastEpoch && !alreadyRecorded(s.Share, u) {
 			out = append(out, u)
 		}
 	}

@@ -27,7 +27,7 @@ func (r *round) lacksReplicas(s *shareFacts) bool {
 	if raftfsm.Mirrored(s.Share) && len(s.replicas) > 1 {
 		return false // replicas come in pairs, so wait until both deleted ones are gone
 	}
-	return len(s.replicas) < raftfsm.WantedReplicas(s.Share) && !s.GetIsSoftDeleted() && MayBeWritten(s.Share) &&
+	return len(s.atHome()) < raftfsm.WantedReplicas(s.Share) && !s.GetIsSoftDeleted() && MayBeWritten(s.Share) &&
 		r.view.ShareStatus(s.Share) == tarnv1.Status_STATUS_AVAILABLE
 }
 

@@ -92,7 +92,7 @@ func (s *search) refuse(e *poolEntry) (filter, reason string) {
 		name string
 		ask  func(*poolEntry) string
 	}{
-		{FilterOnlyHost, s.onlyHost}, {FilterState, stateRefusal}, {FilterZone, s.zone}, {FilterNetwork, s.network},
+		{FilterOnlyHost, s.onlyHost}, {FilterOnlyHost, s.offsite}, {FilterState, stateRefusal}, {FilterZone, s.zone}, {FilterNetwork, s.network},
 		{FilterDomain, s.domainRefusal}, {FilterOnePerPool, s.onePerPool},
 		{FilterCapabilities, s.capabilities}, {FilterCapacity, s.capacity}, {FilterSnapshot, s.snapshot},
 	} {
@@ -111,6 +111,14 @@ func (s *search) onlyHost(e *poolEntry) string {
 	return fmt.Sprintf("the request asks for %q only", s.OnlyHost)
 }
 
+// offsite refuses the pools of an off-site host, unless the request is for a copy and names that host.
+func (s *search) offsite(e *poolEntry) string {
+	if e.host.GetOffsite() && (s.OnlyHost == "" || s.Active == nil) {
+		return "the host is off-site, and gets only the copies that name it"
+	}
+	return ""
+}
+
 func stateRefusal(e *poolEntry) string {
 	switch {
 	case e.host.GetState() != tarnv1.HostState_HOST_STATE_UP:
@@ -127,7 +135,12 @@ func stateRefusal(e *poolEntry) string {
 	return "the pool is " + e.pool.GetHealth()
 }
 
-func (s *search) zone(e *poolEntry) string { return s.zoneRefusal(e.zone()) }
+func (s *search) zone(e *poolEntry) string {
+	if e.host.GetOffsite() && s.AvailabilityZone == "" { // a share type's zones are those that serve
+		return ""
+	}
+	return s.zoneRefusal(e.zone())
+}
 
 func (s *search) zoneRefusal(zone string) string {
 	if s.AvailabilityZone != "" && zone != s.AvailabilityZone {
@@ -140,7 +153,7 @@ func (s *search) zoneRefusal(zone string) string {
 }
 
 func (s *search) network(e *poolEntry) string {
-	if s.Unreachable == nil {
+	if s.Unreachable == nil || e.host.GetOffsite() {
 		return ""
 	}
 	return s.Unreachable(e.host, e.zone())
@@ -180,6 +193,12 @@ func (s *search) sharesHost(e *poolEntry) bool {
 }
 
 func (s *search) capabilities(e *poolEntry) string {
+	if e.host.GetOffsite() && s.ReplicationType != tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE { // it serves no client
+		if able, _ := e.caps.value(extraspec.EncryptionKey); extraspec.Encrypted(s.ExtraSpecs) && !extraspec.Truth(able) {
+			return "its ZFS cannot receive encrypted datasets"
+		}
+		return ""
+	}
 	if reason := s.setRefusal(e.caps); reason != "" {
 		return reason
 	}

@@ -113,7 +113,7 @@ func (inv *Inventory) PutHost(h *tarnv1.Host, usage func(pool string) Usage) {
 		e.caps = set.caps
 		e.measure()
 		entry.pools = append(entry.pools, e)
-		if stateRefusal(e) == "" {
+		if stateRefusal(e) == "" && !h.GetOffsite() {
 			e.class = set.class(ZoneOf(h, p), p.GetReplicationDomain())
 			e.class.pools.ReplaceOrInsert(e)
 		}

@@ -129,5 +129,6 @@ func (v *visit) take(name string, action func(context.Context, *client.Client, f
 	}
 	defer v.statuses.forget()
 	defer v.inventories.forget()
+	defer v.onHosts.forget()
 	return action(ctx, v.api, f)
 }

@@ -1,56 +1,16 @@
 package web_test
 
 import (
+	"flag"
 	"fmt"
 	"net/http"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
-
-	"google.golang.org/protobuf/types/known/durationpb"
-
-	"tarn/controlplane/api/apitest"
-	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// fleet starts a node with 1,000 shares, each with a copy, on 20 hosts. report makes all hosts report.
-func fleet(b *testing.B) (s *apitest.Server, report func()) {
-	s = apitest.New(b)
-	op := s.Operator()
-	reports := map[string]*tarnv1.ReportRequest{}
-	for i := range 20 {
-		id := s.AddHost(fmt.Sprint("host", i), fmt.Sprint("az", i%2))
-		reports[id] = &tarnv1.ReportRequest{HostId: id, SessionId: "first", Full: true}
-	}
-	unlimited := map[string]int64{"shares": -1, "gigabytes": -1, "share_replicas": -1, "replica_gigabytes": -1}
-	if _, err := op.Quotas.UpdateQuota(b.Context(), &tarnv1.QuotaLimits{ProjectId: "default", Limits: unlimited}); err != nil {
-		b.Fatal(err)
-	}
-	kind := s.AddShareType(op, "gold")
-	for i := range 1000 {
-		share := s.AddShare(op, kind, fmt.Sprint("share", i))
-		replica, err := op.Replicas.CreateReplica(b.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()})
-		if err != nil {
-			b.Fatal(err)
-		}
-		s.MakeAvailable(share.GetId())
-		s.MarkInSync(replica.GetId())
-		for _, r := range s.FSM.View().ReplicasOfShare(share.GetId()) {
-			seen := &tarnv1.ReplicaReport{ReplicaId: r.GetId(), ShareId: share.GetId(), ObservedEpoch: 1, Ready: true, ObservedRole: tarnv1.Role_ROLE_ACTIVE, Writable: true, Mountpoint: "/tank/" + r.GetId()}
-			if r.GetId() == replica.GetId() {
-				seen.ObservedRole, seen.Writable, seen.Lag = tarnv1.Role_ROLE_SECONDARY, false, durationpb.New(time.Second)
-			}
-			reports[r.GetHostId()].Replicas = append(reports[r.GetHostId()].Replicas, seen)
-		}
-	}
-	return s, func() {
-		for _, r := range reports {
-			r.Sequence++
-			s.Soft.Report(r, time.Now())
-		}
-	}
-}
+var shares = flag.Int("shares", 1000, "number of shares in the benchmarks")
 
 func processorTime(b *testing.B) time.Duration {
 	var usage syscall.Rusage
@@ -60,9 +20,9 @@ func processorTime(b *testing.B) time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// BenchmarkOverview loads the overview of 1,000 shares over TLS, each time after its facts have expired.
+// BenchmarkOverview loads the overview over TLS, each time after its facts have expired.
 func BenchmarkOverview(b *testing.B) {
-	s, report := fleet(b)
+	s, report := fleet(b, *shares, nil)
 	operator := loggedIn(s, token(s, s.Operator(), "olga", "operator", ""))
 	const loads = 5
 	var took, used time.Duration
@@ -71,7 +31,7 @@ func BenchmarkOverview(b *testing.B) {
 		<-time.After(7 * time.Second)
 		report()
 		began, before := time.Now(), processorTime(b)
-		size = len(operator.get("/ui/").expect(b, http.StatusOK, "of 1000").text)
+		size = len(operator.get("/ui/").expect(b, http.StatusOK, fmt.Sprint("of ", *shares)).text)
 		took, used = took+time.Since(began), used+processorTime(b)-before
 	}
 	b.ReportMetric(took.Seconds()*1000/loads, "ms/page")
@@ -79,10 +39,10 @@ func BenchmarkOverview(b *testing.B) {
 	b.ReportMetric(float64(size)/1000, "kB/page")
 }
 
-// BenchmarkOpenPages lets 50 operators keep the overview of 1,000 shares open for 30 s. The figure
+// BenchmarkOpenPages lets 50 operators keep the overview open for 30 s. The figure
 // includes their HTTP clients, which run in the same process.
 func BenchmarkOpenPages(b *testing.B) {
-	s, report := fleet(b)
+	s, report := fleet(b, *shares, nil)
 	op := s.Operator()
 	var browsers []*browser
 	for i := range 50 {

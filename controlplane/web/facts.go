@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"tarn/controlplane/problem"
@@ -53,6 +52,9 @@ func (v *visit) askStatus() (*health, error) {
 	if err != nil || local.GetLeaderId() == "" {
 		return &health{local, true}, err
 	}
+	if local.GetLeaderId() == local.GetAnsweredBy() { // the page's other reads confirm that it still leads
+		return &health{local, false}, nil
+	}
 	current, err := ask(v.ctx, v.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
 	if leaderless(err) && v.ctx.Err() == nil {
 		return &health{local, true}, nil
@@ -80,66 +82,81 @@ func (v *visit) problemsOf(ids ...string) (found []problemRow) {
 	return found
 }
 
-// inventory is every share and host that a person may list.
-type inventory struct {
-	// shares and hosts are sorted with the worst state first, and then by name.
-	shares []*shareRow
-	hosts  []*hostRow
-	byID   map[string]*shareRow
-	// complete is false if the policy hides shares or replicas.
-	complete bool
-	// overview is the last overview without a query that was made of this inventory.
-	overview atomic.Pointer[overview]
+// maxIDs is the number of ids by which the API filters a list at most.
+const maxIDs = 1000
+
+// listShares returns one page of shares, the worst first. It is empty if the policy hides shares.
+func (v *visit) listShares(req *tarnv1.ListSharesRequest) (*tarnv1.ListSharesResponse, error) {
+	if !v.May("share:list") {
+		return nil, nil
+	}
+	req.AllProjects, req.Consistency, req.Sort = v.AllProjects(), v.consistency(), "condition"
+	return ask(v.ctx, v.api.Shares.ListShares, req)
 }
 
-func (v *visit) inventory() (*inventory, error) {
-	return shared(v, &v.inventories, v.consistency().String(), func() (*inventory, error) {
-		inv := &inventory{byID: map[string]*shareRow{}, complete: v.May("share:list") && v.May("share_replica:list")}
-		shares, err := v.listShares()
+// sharesWith returns the shares that have one of the ids.
+func (v *visit) sharesWith(ids []string) (all []*tarnv1.Share, err error) {
+	for some := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(ids))), maxIDs) {
+		list, err := v.listShares(&tarnv1.ListSharesRequest{Ids: some})
 		if err != nil {
 			return nil, err
 		}
-		replicas, err := v.listReplicas("")
-		if err != nil {
-			return nil, err
-		}
-		for _, s := range shares {
-			inv.byID[s.GetId()] = v.shareRow(s, replicas[s.GetId()])
-			inv.shares = append(inv.shares, inv.byID[s.GetId()])
-		}
-		slices.SortFunc(inv.shares, compareShares)
-		inv.hosts, err = v.listHosts()
-		return inv, err
-	})
-}
-
-func (v *visit) listShares() (all []*tarnv1.Share, err error) {
-	req := &tarnv1.ListSharesRequest{AllProjects: v.AllProjects(), Consistency: v.consistency()}
-	for more := v.May("share:list"); more; more = req.PageToken != "" {
-		page, err := ask(v.ctx, v.api.Shares.ListShares, req)
-		if err != nil {
-			return nil, err
-		}
-		all, req.PageToken = append(all, page.GetShares()...), page.GetNextPageToken()
+		all = append(all, list.GetShares()...)
 	}
 	return all, nil
 }
 
-// listReplicas returns the replicas of one share, or of all if shareID is empty, by their shares' ids.
-func (v *visit) listReplicas(shareID string) (map[string][]*tarnv1.Replica, error) {
-	all := map[string][]*tarnv1.Replica{}
-	req := &tarnv1.ListReplicasRequest{ShareId: shareID, AllProjects: v.AllProjects(), Consistency: v.consistency()}
+// titles returns the titles of the shares that have one of the ids, by id.
+func (v *visit) titles(ids []string) (map[string]string, error) {
+	shares, err := v.sharesWith(ids)
+	all := map[string]string{}
+	for _, s := range shares {
+		all[s.GetId()] = title(s)
+	}
+	return all, err
+}
+
+// shareRows reads the replicas of shares, and returns a row for each share.
+func (v *visit) shareRows(shares []*tarnv1.Share) (rows []*shareRow, err error) {
+	for some := range slices.Chunk(shares, maxIDs) {
+		req, byShare := &tarnv1.ListReplicasRequest{}, map[string][]*tarnv1.Replica{}
+		for _, s := range some {
+			req.ShareIds = append(req.ShareIds, s.GetId())
+		}
+		replicas, err := v.listReplicas(req)
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range replicas {
+			byShare[r.GetShareId()] = append(byShare[r.GetShareId()], r)
+		}
+		for _, s := range some {
+			rows = append(rows, v.shareRow(s, byShare[s.GetId()]))
+		}
+	}
+	return rows, nil
+}
+
+// listReplicas returns all pages of a list of replicas. It is empty if the policy hides replicas.
+func (v *visit) listReplicas(req *tarnv1.ListReplicasRequest) (all []*tarnv1.Replica, err error) {
+	req.AllProjects, req.Consistency = v.AllProjects(), v.consistency()
 	for more := v.May("share_replica:list"); more; more = req.PageToken != "" {
 		page, err := ask(v.ctx, v.api.Replicas.ListReplicas, req)
 		if err != nil {
 			return nil, err
 		}
-		for _, r := range page.GetReplicas() {
-			all[r.GetShareId()] = append(all[r.GetShareId()], r)
-		}
-		req.PageToken = page.GetNextPageToken()
+		all, req.PageToken = append(all, page.GetReplicas()...), page.GetNextPageToken()
 	}
 	return all, nil
+}
+
+// sharesOf returns the shares to which the replicas belong.
+func (v *visit) sharesOf(replicas []*tarnv1.Replica) ([]*tarnv1.Share, error) {
+	var ids []string
+	for _, r := range replicas {
+		ids = append(ids, r.GetShareId())
+	}
+	return v.sharesWith(ids)
 }
 
 func (v *visit) listHosts() (rows []*hostRow, err error) {

@@ -1,5 +1,12 @@
 package web
 
+import (
+	"cmp"
+	"slices"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
 // hostPage is the content of a host's page.
 type hostPage struct {
 	*hostRow
@@ -15,12 +22,11 @@ func loadHost(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	inv, err := v.inventory()
+	replicas, err := shared(v, &v.onHosts, h.GetId()+v.consistency().String(), func() ([]*replicaRow, error) { return v.replicasOn(h.GetId()) })
 	if err != nil {
 		return nil, err
 	}
 	p := &hostPage{hostRow: v.hostRow(h), Problems: v.problemsOf(h.GetId())}
-	replicas := inv.replicasOn(h.GetId())
 	for _, r := range replicas {
 		if !r.IsOwner() {
 			continue
@@ -33,13 +39,30 @@ func loadHost(v *visit) (any, error) {
 	return p, nil
 }
 
-func (inv *inventory) replicasOn(hostID string) (found []*replicaRow) {
-	for _, s := range inv.shares {
+// replicasOn returns the replicas of a host, those of the worst shares first. It ignores the lag, so
+// that rows keep their places.
+func (v *visit) replicasOn(hostID string) (found []*replicaRow, err error) {
+	if !v.May("cluster:filter_by_host") {
+		return nil, nil
+	}
+	replicas, err := v.listReplicas(&tarnv1.ListReplicasRequest{Host: hostID})
+	if err != nil {
+		return nil, err
+	}
+	shares, err := v.sharesOf(replicas)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := v.shareRows(shares)
+	slices.SortFunc(rows, func(a, b *shareRow) int {
+		return cmp.Or(cmp.Compare(max(b.tone(), neutral), max(a.tone(), neutral)), cmp.Compare(a.Title, b.Title), cmp.Compare(a.GetId(), b.GetId()))
+	})
+	for _, s := range rows {
 		for _, r := range s.Replicas {
 			if r.GetHostId() == hostID {
 				found = append(found, r)
 			}
 		}
 	}
-	return found
+	return found, err
 }

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,35 +28,45 @@ type eventRow struct {
 }
 
 func loadEvents(v *visit) (any, error) {
-	inv, err := v.inventory()
-	if err != nil {
-		return nil, err
-	}
-	var events []*tarnv1.Event
+	var all []eventRow
+	var err error
 	if v.Query("share") == "" {
-		events, err = shared(v, &v.events, "", v.listEvents)
+		all, err = shared(v, &v.events, "", v.eventRows)
 	} else { // few events, and a query must not choose the keys of a memo
-		events, err = v.listEvents()
-	}
-	if err != nil {
-		return nil, err
+		all, err = v.eventRows()
 	}
 	var rows []eventRow
-	kind, filter, seen := v.Query("type"), strings.ToLower(v.Query("q")), map[[2]string]bool{}
-	for _, e := range slices.Backward(events) {
-		row, record := eventRow{Event: e, Text: display.Printable(display.Event(e))}, [2]string{e.GetType(), e.GetId()}
-		for _, id := range []string{e.GetId(), e.GetShareId()} {
-			if s := inv.byID[id]; s != nil {
-				row.ShareID, row.ShareName = id, s.Title
-			}
-		}
-		matches := strings.Contains(strings.ToLower(row.ShareName+"\n"+row.Text+"\n"+e.GetId()), filter)
-		if matches && (kind == "" || kind == e.GetType()) && !seen[record] && len(rows) < logRows {
+	kind, filter := v.Query("type"), strings.ToLower(v.Query("q"))
+	for _, row := range all {
+		matches := strings.Contains(strings.ToLower(row.ShareName+"\n"+row.Text+"\n"+row.GetId()), filter)
+		if matches && (kind == "" || kind == row.GetType()) && len(rows) < logRows {
 			rows = append(rows, row)
 		}
-		seen[record] = true
 	}
-	return rows, nil
+	return rows, err
+}
+
+// eventRows returns the last event of each record, the newest first.
+func (v *visit) eventRows() (rows []eventRow, err error) {
+	events, err := v.listEvents()
+	if err != nil {
+		return nil, err
+	}
+	var ids []string
+	seen := map[[2]string]bool{}
+	for _, e := range slices.Backward(events) {
+		if record := [2]string{e.GetType(), e.GetId()}; !seen[record] {
+			rows, seen[record] = append(rows, eventRow{Event: e, Text: display.Printable(display.Event(e))}), true
+			ids = append(ids, cmp.Or(e.GetShareId(), e.GetId()))
+		}
+	}
+	titles, err := v.titles(ids)
+	for i, id := range ids {
+		if titles[id] != "" {
+			rows[i].ShareID, rows[i].ShareName = id, titles[id]
+		}
+	}
+	return rows, err
 }
 
 func (v *visit) listEvents() (all []*tarnv1.Event, err error) {
@@ -79,20 +90,24 @@ type auditPage struct {
 	Records []*tarnv1.AuditRecord
 	// Older is the query of the next page, or "".
 	Older  string
-	shares map[string]*shareRow
+	titles map[string]string
 }
 
 func loadAudit(v *visit) (any, error) {
-	inv, err := v.inventory()
-	if err != nil {
-		return nil, err
-	}
 	before, _ := strconv.ParseUint(v.Query("before"), 10, 64) // any other text selects the newest
 	list, err := ask(v.ctx, v.api.Operator.ListAuditRecords, &tarnv1.ListAuditRecordsRequest{
 		Consistency: v.consistency(), Limit: logRows, Newest: true, Kept: true, BeforeSeq: before,
 		Actor: v.Query("actor"), Action: v.Query("action"), ObjectId: v.Query("object"),
 	})
-	p := &auditPage{Records: list.GetRecords(), shares: inv.byID}
+	if err != nil {
+		return nil, err
+	}
+	p := &auditPage{Records: list.GetRecords()}
+	var ids []string
+	for _, r := range p.Records {
+		ids = append(ids, r.GetShareId())
+	}
+	p.titles, err = v.titles(ids)
 	if len(p.Records) == logRows && p.Records[0].GetSeq() > 1 {
 		p.Older = v.With("before", strconv.FormatUint(p.Records[0].GetSeq(), 10))
 	}
@@ -101,12 +116,7 @@ func loadAudit(v *visit) (any, error) {
 }
 
 // ShareName returns the name of a share, or "" if there is none with that id.
-func (p *auditPage) ShareName(id string) string {
-	if s := p.shares[id]; s != nil {
-		return s.Title
-	}
-	return ""
-}
+func (p *auditPage) ShareName(id string) string { return p.titles[id] }
 
 // Actor shortens an actor for a column: it drops a user's id, and the cluster of a certificate.
 func (p *auditPage) Actor(actor string) string {

@@ -6,7 +6,6 @@ import (
 	"html/template"
 	"slices"
 	"strconv"
-	"strings"
 
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -53,6 +52,9 @@ func loadOverview(v *visit) (any, error) {
 		return kept, nil
 	}
 	o := v.overview(inv)
+	if o.Shares, err = v.queriedShares(inv); err != nil {
+		return nil, err
+	}
 	v.Page = o
 	if o.HTML, err = v.views.render("overview", "overview", v); err == nil && plain {
 		inv.overview.Store(o)
@@ -61,28 +63,12 @@ func loadOverview(v *visit) (any, error) {
 }
 
 func (v *visit) overview(inv *inventory) *overview {
-	o := &overview{Status: v.status, Empty: inv.complete && len(inv.shares) == 0, Problems: v.problems()}
+	o := &overview{Status: v.status, Empty: inv.complete && inv.worst.total == 0, Problems: v.problems()}
+	o.Transfers, o.MoreTransfers = inv.transfers, inv.moreTransfers
 	o.Verdict, o.Headline = v.verdict(inv)
 	if v.Query("problems") != "all" {
 		o.Problems, o.MoreProblems = first(o.Problems, maxProblems)
 	}
-	var shares []*shareRow
-	filter := strings.ToLower(v.Query("q"))
-	for _, s := range inv.shares {
-		if filter == "" || s.matches(filter) {
-			shares = append(shares, s)
-		}
-		for _, r := range s.Replicas {
-			if r.GetObserved().GetTransfer() != nil && !r.IsOwner() && !v.Stale {
-				o.Transfers = append(o.Transfers, r)
-			}
-		}
-	}
-	o.Shares = pageOf(v, shares)
-	slices.SortStableFunc(o.Transfers, func(a, b *replicaRow) int {
-		return cmp.Compare(b.GetObserved().GetTransfer().GetExpectedBytes(), a.GetObserved().GetTransfer().GetExpectedBytes())
-	})
-	o.Transfers, o.MoreTransfers = first(o.Transfers, maxTransfers)
 	hosts := inv.hosts
 	if v.Query("hosts") != "all" {
 		hosts, o.MoreHosts = first(hosts, maxHostsShown)
@@ -91,23 +77,10 @@ func (v *visit) overview(inv *inventory) *overview {
 	return o
 }
 
-// matches reports whether the share's name, id, project or one of its places contains filter, which
-// is in lower case.
-func (s *shareRow) matches(filter string) bool {
-	words := []string{s.Title, s.GetId(), s.GetProjectId()}
-	for _, r := range s.Replicas {
-		words = append(words, r.GetAvailabilityZone(), display.Place(r))
-	}
-	return strings.Contains(strings.ToLower(strings.Join(words, "\n")), filter)
-}
-
 // verdict rates the cluster as `tarn check` does, but is good only if the state of every share and
 // host is known to be good.
 func (v *visit) verdict(inv *inventory) (mark, string) {
-	shares := map[tone]int{}
-	for _, s := range inv.shares {
-		shares[s.tone()]++
-	}
+	shares := inv.shares
 	switch severity := display.Severity(v.status); {
 	case v.Stale:
 		return mark{unknown, "Unknown"}, "It is not known whether the shares are served and copied"
@@ -125,7 +98,7 @@ func (v *visit) verdict(inv *inventory) (mark, string) {
 		return mark{unknown, "Unknown"}, "Not all hosts have reported yet"
 	case shares[busy] > 0:
 		return mark{busy, "Working"}, count(shares[busy], "share", "is", "are") + " changing or catching up"
-	case len(inv.shares) == 0:
+	case inv.worst.total == 0:
 		return mark{neutral, "Ready"}, "There are no shares yet"
 	}
 	return mark{good, "OK"}, "Every share is served and copied as promised"
@@ -174,22 +147,31 @@ type paged[T any] struct {
 	Range string
 	// Previous and Next are the queries of the neighbouring pages, or "".
 	Previous, Next string
+	// total is the number of rows on all pages.
+	total int
 }
 
-// pageOf returns the page of all that the query's parameter "page" selects, counted from 1.
-func pageOf[T any](v *visit, all []T) paged[T] {
-	pages := (len(all) + rowsPerPage - 1) / rowsPerPage
-	if pages <= 1 {
-		return paged[T]{Rows: all}
-	}
+// pageNumber returns the page of a list of total rows that the query's parameter "page" selects, counted from 1.
+func (v *visit) pageNumber(total int) int {
 	n, _ := strconv.Atoi(v.Query("page")) // any other text selects the first page
-	n = min(max(n, 1), pages)
-	from, to := (n-1)*rowsPerPage, min(n*rowsPerPage, len(all))
-	p := paged[T]{Rows: all[from:to], Range: fmt.Sprintf("%d–%d of %d", from+1, to, len(all))}
+	return max(min(n, (total+rowsPerPage-1)/rowsPerPage), 1)
+}
+
+// pageOf returns the page of all that the query selects.
+func pageOf[T any](v *visit, all []T) paged[T] {
+	n := v.pageNumber(len(all))
+	return paged[T]{Rows: all[(n-1)*rowsPerPage : min(n*rowsPerPage, len(all))], total: len(all)}.numbered(v, n)
+}
+
+// numbered returns p with the range and the neighbours of page n.
+func (p paged[T]) numbered(v *visit, n int) paged[T] {
+	if p.total > rowsPerPage {
+		p.Range = fmt.Sprintf("%d–%d of %d", (n-1)*rowsPerPage+1, min(n*rowsPerPage, p.total), p.total)
+	}
 	if n > 1 {
 		p.Previous = v.With("page", strconv.Itoa(n-1))
 	}
-	if n < pages {
+	if n*rowsPerPage < p.total {
 		p.Next = v.With("page", strconv.Itoa(n+1))
 	}
 	return p

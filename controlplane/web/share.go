@@ -39,8 +39,8 @@ func (v *visit) share() (*shareRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	replicas, err := v.listReplicas(s.GetId())
-	return v.shareRow(s, replicas[s.GetId()]), err
+	replicas, err := v.listReplicas(&tarnv1.ListReplicasRequest{ShareId: s.GetId()})
+	return v.shareRow(s, replicas), err
 }
 
 func loadShare(v *visit) (any, error) {

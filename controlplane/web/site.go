@@ -40,7 +40,8 @@ type site struct {
 
 	statuses    memo[*health]
 	inventories memo[*inventory]
-	events      memo[[]*tarnv1.Event]
+	onHosts     memo[[]*replicaRow]
+	events      memo[[]eventRow]
 }
 
 // newSite returns a site without identify and askLogin. Its sessions use a cookie with the name and

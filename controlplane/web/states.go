@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/internal/condition"
 	"tarn/internal/display"
-	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// tone is the colour and shape of a state. A higher one is worse.
+// tone is the colour and shape of a state. There is one for each tarnv1.Condition, in the same order.
 type tone int
 
 const (
@@ -21,6 +21,8 @@ const (
 	warning
 	critical
 )
+
+func toneOf(c tarnv1.Condition) tone { return tone(c - tarnv1.Condition_CONDITION_GOOD) }
 
 // String returns the tone's class in the style sheet.
 func (t tone) String() string {
@@ -43,16 +45,12 @@ func (v *visit) mark(t tone, word string) mark {
 	return mark{t, word}
 }
 
+func markOf(r condition.Rating) mark { return mark{toneOf(r.Condition), r.Word} }
+
 // statusMark returns the state for the status of a share, replica or snapshot.
 func (v *visit) statusMark(s tarnv1.Status) mark {
-	switch s {
-	case tarnv1.Status_STATUS_AVAILABLE:
-		return v.mark(good, display.Enum(s))
-	case tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_ERROR_DELETING, tarnv1.Status_STATUS_EXTENDING_ERROR, tarnv1.Status_STATUS_SHRINKING_ERROR,
-		tarnv1.Status_STATUS_SHRINKING_POSSIBLE_DATA_LOSS_ERROR, tarnv1.Status_STATUS_REVERTING_ERROR, tarnv1.Status_STATUS_MANAGE_ERROR, tarnv1.Status_STATUS_UNMANAGE_ERROR:
-		return v.mark(critical, display.Enum(s))
-	}
-	return v.mark(busy, display.Enum(s))
+	m := markOf(condition.OfStatus(s))
+	return v.mark(m.Tone, m.Word)
 }
 
 // shareRow is a share with the states that the pages show for it.
@@ -82,14 +80,18 @@ type replicaRow struct {
 }
 
 func (v *visit) shareRow(s *tarnv1.Share, replicas []*tarnv1.Replica) *shareRow {
-	row := &shareRow{Share: s, Title: display.Printable(cmp.Or(s.GetName(), s.GetId())), Served: v.servedMark(s)}
+	rated := condition.ShareOf(s)
+	row := &shareRow{Share: s, Title: title(s), Served: markOf(rated.Served())}
+	if v.Stale {
+		row.Served = unknownMark
+	}
 	var copies []*replicaRow
 	for _, r := range replicas {
 		rr := v.replicaRow(row, r)
 		row.Replicas = append(row.Replicas, rr)
 		if rr.IsOwner() {
 			row.Owner = rr
-		} else if r.GetStatus() != tarnv1.Status_STATUS_DELETING {
+		} else if rated.IsCopy(condition.ReplicaOf(r)) {
 			copies = append(copies, rr)
 		}
 	}
@@ -103,31 +105,15 @@ func (v *visit) shareRow(s *tarnv1.Share, replicas []*tarnv1.Replica) *shareRow 
 	case len(copies) > 0:
 		row.Worst = copies[len(copies)-1]
 		row.Copied, row.Loses = row.Worst.State, v.failoverLoss(row, copies)
-	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || s.GetExtraSpecs()[extraspec.ReplicasKey] == "1":
-		row.Copied, row.Loses = mark{neutral, "not replicated"}, noFailover
 	default:
-		row.Copied, row.Loses = mark{warning, "no copy"}, noFailover
+		row.Copied, row.Loses = markOf(rated.WithoutCopy()), noFailover
 	}
 	return row
 }
 
-const noFailover = "(no copy can take over)"
+func title(s *tarnv1.Share) string { return display.Printable(cmp.Or(s.GetName(), s.GetId())) }
 
-func (v *visit) servedMark(s *tarnv1.Share) mark {
-	switch state := s.GetServing().GetState(); {
-	case v.Stale || state == tarnv1.ServingState_SERVING_STATE_UNSPECIFIED:
-		return unknownMark
-	case s.GetIsSoftDeleted():
-		return mark{neutral, "deleted"}
-	case state == tarnv1.ServingState_SERVING_STATE_NOT_SERVED:
-		return mark{critical, "not served"}
-	case s.GetStatus() != tarnv1.Status_STATUS_AVAILABLE:
-		return v.statusMark(s.GetStatus())
-	case state == tarnv1.ServingState_SERVING_STATE_CHANGING:
-		return mark{busy, "changing"}
-	}
-	return mark{good, "served"}
-}
+const noFailover = "(no copy can take over)"
 
 // failoverLoss describes the loss of a failover to the first of copies that can take over.
 func (v *visit) failoverLoss(s *shareRow, copies []*replicaRow) string {
@@ -156,44 +142,18 @@ func (v *visit) failoverLoss(s *shareRow, copies []*replicaRow) string {
 
 func (v *visit) replicaRow(s *shareRow, r *tarnv1.Replica) *replicaRow {
 	row := &replicaRow{Replica: r, Share: s, Writes: !v.Stale && r.GetObserved().GetWritable()}
-	lag, rpo := r.GetObserved().GetLag(), s.GetRpo().AsDuration()
+	share, rated := condition.ShareOf(s.Share), condition.ReplicaOf(r)
 	switch {
-	case row.IsOwner() && s.GetMirror() == nil:
-	case v.Stale || lag == nil:
+	case !share.HasLag(rated):
+	case v.Stale || r.GetObserved().GetLag() == nil:
 		row.Lag = "unknown"
 	default:
-		row.Lag, row.Late = display.Lag(r), int(100*lag.AsDuration().Seconds()/max(rpo.Seconds(), 0.001))
+		row.Lag, row.Late = display.Lag(r), share.Late(rated)
 	}
-	row.State = v.replicaMark(row)
+	if row.State = markOf(share.Rate(rated)); v.Stale {
+		row.State = v.mark(neutral, rated.Word())
+	}
 	return row
-}
-
-func (v *visit) replicaMark(r *replicaRow) mark {
-	state, o := r.GetReplicaState(), r.GetObserved()
-	word := cmp.Or(display.Enum(state), "active")
-	switch {
-	case state == tarnv1.ReplicaState_REPLICA_STATE_ERROR:
-		return v.mark(critical, word)
-	case r.GetStatus() != tarnv1.Status_STATUS_AVAILABLE:
-		return v.statusMark(r.GetStatus())
-	case v.Stale:
-		return v.mark(neutral, word)
-	case r.IsOwner() && !r.Writes && r.Share.Served.Tone != good:
-		return mark{r.Share.Served.Tone, word + ", " + r.Share.Served.Word}
-	case o.GetHostSilent():
-		return mark{warning, "host silent"}
-	case r.Late > 100:
-		return mark{warning, "beyond RPO"}
-	case o.GetError() != nil:
-		return mark{warning, "failing"}
-	case o.GetWaitingFor() != "":
-		return mark{warning, word}
-	case state == tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC:
-		return mark{busy, word}
-	case o.GetReportedAt() == nil || r.Lag == "unknown" || o.GetLagIsMinimum():
-		return unknownMark
-	}
-	return mark{good, word}
 }
 
 // IsOwner reports whether the replica has the right to write, or was the last to have it.
@@ -201,11 +161,6 @@ func (r *replicaRow) IsOwner() bool { return r.GetId() == r.Share.GetFencing().G
 
 // tone returns the worse of the share's two states.
 func (s *shareRow) tone() tone { return max(s.Served.Tone, s.Copied.Tone) }
-
-// compareShares sorts the worst shares first. It ignores the lag, so that rows keep their places.
-func compareShares(a, b *shareRow) int {
-	return cmp.Or(cmp.Compare(max(b.tone(), neutral), max(a.tone(), neutral)), cmp.Compare(a.Title, b.Title), cmp.Compare(a.GetId(), b.GetId()))
-}
 
 // hostRow is a host with the states that the pages show for it.
 type hostRow struct {

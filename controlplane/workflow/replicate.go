@@ -46,6 +46,12 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	if err := cmp.Or(r.chooseTree(), r.findHosts(ctx)); err != nil {
 		return nil, err
 	}
+	if r.to.GetOffsite() {
+		if req.GetInto()+r.copyDataset() != "" {
+			return nil, refused("off-site host %s names its datasets itself, and takes over none that exist", r.to.GetName()).next("leave --into and --copy out")
+		}
+		r.req.Copy = NoCopy
+	}
 	share, err := r.findShare(ctx)
 	out := &tarnv1.ReplicateDatasetResponse{Request: r.req, Share: share}
 	switch status := share.GetStatus(); {
@@ -90,7 +96,7 @@ func (r *replication) findHosts(ctx context.Context) (err error) {
 		return err
 	}
 	name, _ := cutPool(r.req.GetFromHost())
-	others := slices.DeleteFunc(all.GetHosts(), func(h *tarnv1.Host) bool { return h.GetId() == r.to.GetId() })
+	others := slices.DeleteFunc(all.GetHosts(), func(h *tarnv1.Host) bool { return h.GetId() == r.to.GetId() || h.GetOffsite() })
 	for _, h := range others {
 		if name == h.GetName() || name == h.GetId() || name == "" && len(others) == 1 {
 			r.from = h

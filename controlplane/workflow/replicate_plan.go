@@ -71,7 +71,7 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 	case !r.inPlace && r.req.GetInto() != "":
 		return refused("%s cannot stay in place, so its copy cannot be named", r.req.GetDataset()).
 			next("leave --into out, or upgrade tarn on both hosts and all control-plane nodes")
-	case !r.inPlace || r.copyDataset() != "":
+	case !r.inPlace || r.copyDataset() != "" || r.to.GetOffsite():
 		return nil
 	}
 	_, below, _ := strings.Cut(r.req.GetDataset(), "/")

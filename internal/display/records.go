@@ -70,6 +70,8 @@ func Maker(s *tarnv1.HistoryState) string {
 // registration.
 func HostState(h *tarnv1.Host) string {
 	switch {
+	case h.GetOffsite() && h.GetRefused() == nil && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN:
+		return "away"
 	case h.GetUnreachableAt() != nil && h.GetState() == tarnv1.HostState_HOST_STATE_UP && h.GetRefused() == nil:
 		return "unreachable"
 	case h.GetRefused() == nil:

@@ -115,8 +115,8 @@ func parseRule(part string) (rule KeepRule, err error) {
 		return rule, fmt.Errorf("has M in %q, which may mean minutes or months; write m for minutes, and 30d for a month", part)
 	}
 	span, every, ok := strings.Cut(strings.ToLower(strings.ReplaceAll(part, " ", "")), ":")
-	if rule.For, err = parseAge(span); err == nil && every != "all" {
-		rule.Every, err = parseAge(every)
+	if rule.For, err = ParseAge(span); err == nil && every != "all" {
+		rule.Every, err = ParseAge(every)
 	}
 	if !ok || err != nil {
 		return KeepRule{}, fmt.Errorf("must be a list of AGE:DISTANCE such as 1h:all,24h:1h,30d:1d, in the units s, m, h and d; %q is not", part)
@@ -159,7 +159,8 @@ func notInName(r rune) bool {
 	return !letter && !strings.ContainsRune("_.:-", r)
 }
 
-func parseAge(s string) (time.Duration, error) {
+// ParseAge parses a duration in Go's syntax, or whole days as in "30d".
+func ParseAge(s string) (time.Duration, error) {
 	if days, ok := strings.CutSuffix(s, "d"); ok {
 		n, err := strconv.ParseInt(days, 10, 32)
 		if err != nil || n < 1 || n > 36500 {

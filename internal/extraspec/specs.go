@@ -191,7 +191,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		MaxSizeKey:         sizeInto(&s.MaxShareSizeGiB),
 		MaxExtendKey:       sizeInto(&s.MaxShareExtendSizeGiB),
 		RPOKey:             func(v string) (err error) { s.RPO, err = parseRPO(v); return err },
-		RateLimitKey:       func(v string) (err error) { s.RateLimitBytesPerSecond, err = parseRate(v); return err },
+		RateLimitKey:       func(v string) (err error) { s.RateLimitBytesPerSecond, err = ParseRate(v); return err },
 		KeepKey:            func(v string) (err error) { s.Keep, err = ParseKeep(v); return err },
 		EncryptionKey:      boolInto(&s.Encryption),
 		SquashKey:          func(v string) (err error) { s.Squash, err = parseSquash(v); return err },
@@ -250,7 +250,7 @@ func RateLimit(specs map[string]string) int64 {
 	if !ok {
 		return 0
 	}
-	limit, err := parseRate(v)
+	limit, err := ParseRate(v)
 	if err != nil {
 		return 0
 	}

@@ -106,7 +106,8 @@ func parseFsidOnLoss(s string) (keep bool, err error) {
 
 var errRate = errors.New("must be bytes per second with an optional k, M or G (powers of 1024), such as 50M; 0 is unlimited")
 
-func parseRate(s string) (int64, error) {
+// ParseRate parses bytes per second. The units k, M and G are powers of 1024.
+func ParseRate(s string) (int64, error) {
 	shift := 0
 	if n := len(s); n > 0 {
 		shift = map[byte]int{'k': 10, 'K': 10, 'm': 20, 'M': 20, 'g': 30, 'G': 30}[s[n-1]]

@@ -19,8 +19,8 @@ func (s *site) poolOf(host string) string {
 	return ""
 }
 
-// A tree with an encrypted member is replicated, changed and moved. Both hosts have one kernel, so each has
-// its own paths.
+// A tree with an encrypted member is replicated, changed, and moved under clients of its service address.
+// Both hosts have one kernel, so each has its own paths.
 func TestKernelTree(t *testing.T) {
 	s := newSite(t, "kernel")
 	names := strings.NewReplacer("$A", s.poolOf("agent1")+"/users", "$B", s.poolOf("agent2")+"/copies")
@@ -47,9 +47,29 @@ func TestKernelTree(t *testing.T) {
 	until("! zfs list $B/users/old")
 	s.says("group show users", "(?s)^[^:]*$") // no problem
 	sh("echo last >>/srv/a/ann/mail/file")
+	s.tarn("share set users --address " + address + " -e tarn:squash=none")
+	s.tarn("access allow users 0.0.0.0/0 --wait")
+	s.says("share show users/ann/mail", address+":/users/ann/mail")
+	s.says("share show users", "Served +yes")
+	var clients []string
+	for _, version := range []string{"3,nolock", "4.2"} {
+		clients = append(clients, s.mount("", "vers="+version, address+":/users"))
+	}
+	crosses := func() {
+		for _, dir := range clients {
+			sh("cd " + dir + "; grep last ann/mail/file; grep safe safe/file; echo more >>ann/mail/remote; sync ann/mail/remote; test ! -e safe/heir/secret")
+		}
+	}
+	sh("touch /srv/a/safe/heir/secret")
+	crosses()
+	p := programs{"member": s.program("", "vers=4.2", address+":/users/ann/mail", "append")}
 	s.tarn("group promote users --to agent2 --wait")
+	p.judge(s, "planned", false)
+	crosses()
 	sh("cd /srv/b/users; grep last ann/mail/file; grep bob ann/rob/file; grep safe safe/file; touch ann/mail/new; test -z \"$(grep ' /srv/a' /proc/mounts)\"")
 	sh("zfs get -H -o value mounted $B/users/ann/mail | grep yes; grep ' /srv/b/users/ann/mail zfs rw,nosuid,nodev' /proc/mounts")
 	s.tarn("group promote users --to agent1 --wait")
-	sh("test -e /srv/a/ann/mail/new; grep safe /srv/a/safe/file; grep ' /srv/a/safe/heir ' /proc/mounts")
+	p.judge(s, "planned", false)
+	crosses()
+	sh("test $(grep -c more /srv/a/ann/mail/remote) = 6; test -e /srv/a/ann/mail/new; grep safe /srv/a/safe/file; grep ' /srv/a/safe/heir ' /proc/mounts")
 }

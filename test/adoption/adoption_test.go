@@ -99,7 +99,7 @@ func newPair(t *testing.T, replicate func(p *pair)) *pair {
 	share := uuid.NewString()
 	p := &pair{home: one.Name + "/home", backup: two.Name + "/backup", path: filepath.Join(one.Dir, "home"), copy: filepath.Join(two.Dir, "backup")}
 	p.a, p.b = newHost(t, ca, share, one.Name), newHost(t, ca, share, two.Name)
-	output(t, "zfs", "create", "-o", "compression=on", "-o", "quota=2G", "-o", "com.example:owner=web", "-o", "setuid=on", p.home)
+	output(t, "zfs", "create", "-o", "compression=gzip", "-o", "quota=2G", "-o", "com.example:owner=web", "-o", "setuid=on", p.home)
 	write(t, p.path, "bulk", bulk)
 	output(t, "zfs", "snapshot", p.home+"@monday")
 	write(t, p.path, "tuesday", 1000)
@@ -244,7 +244,7 @@ func (p *pair) thereAndBack(t *testing.T) {
 		t.Errorf("was\n%s\nis\n%s", home, got)
 	}
 	// The copy keeps the share's properties.
-	backup = strings.Replace(backup, "canmount on\n", "canmount on\ncom.example:owner web local\ncompression on local\n", 1)
+	backup = strings.Replace(backup, "canmount on\n", "canmount on\ncom.example:owner web local\ncompression gzip local\n", 1)
 	if got := portrait(t, p.backup); got != backup {
 		t.Errorf("copy was\n%s\nis\n%s", backup, got)
 	}

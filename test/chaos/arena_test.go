@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,7 @@ func newArena(t *testing.T, o dev.Options) *arena {
 func newArenaOn(t *testing.T, o dev.Options, disk int, prepare ...func(*arena)) *arena {
 	t.Helper()
 	needsHosts(t)
-	o.Network, o.Storage, o.NFS3 = network, suite.storage, true
+	o.Network, o.Storage, o.NFS3 = network, cmp.Or(o.Storage, suite.storage), true
 	dir, err := os.MkdirTemp(suite.dir, "cluster-")
 	if err != nil {
 		t.Fatal(err)

@@ -22,9 +22,9 @@ func inPlace(s *site, s1, s2 *server) {
 	s1.until("tarn replica show web/s1 | grep -w tank/shop && tarn share show web | grep /tank/shop && mountpoint /tank/shop && echo sale >/tank/shop/offer")
 	s2.until("grep sale /tank/shop/offer")
 	s1.until("tarn check")
-	s1.sh("! zfs list -H -t snapshot | grep tank/web@; grep other /tank/web/index")
+	s1.sh("! zfs list -H -t snapshot | grep tank/web@ && grep other /tank/web/index")
 	s1.sh("tarn replica delete web/s2 --wait; tarn share unmanage web --wait --timeout 1m; touch /tank/shop/mine; ! zfs get -H -s local all tank/shop | grep tarn:")
-	s2.sh("! zfs list tank/sites/web; ! grep -q sites /var/lib/tarn-helper/places.json")
+	s2.sh("! zfs list tank/sites/web && ! grep -q sites /var/lib/tarn-helper/places.json")
 }
 
 // recipe returns the nth configuration file of docs/use/programs.md, as a command that appends it to file.
@@ -39,11 +39,10 @@ func (s *site) recipe(n int, file string) string {
 
 // programs moves PostgreSQL and Samba with their data, by the recipes of the manual.
 func programs(s *site, s1, s2 *server) {
-	const sql = "runuser -u postgres -- psql -Atc "
 	s1.sh(`zfs create -o mountpoint=/var/lib/mydb tank/db; chown postgres: /var/lib/mydb; cd /; bin=$(ls -d /usr/lib/postgresql/*/bin | tail -1)
 		runuser -u postgres -- $bin/initdb -N /var/lib/mydb/data; systemd-run --unit before --uid postgres -p KillSignal=SIGINT $bin/postgres -D /var/lib/mydb/data`)
-	s1.until(sql + `"create table t as select 'before' as step"`)
-	started := s1.sh(sql + "'select pg_postmaster_start_time()'")
+	s1.until(psql + `"create table t as select 'before' as step"`)
+	started := s1.sh(psql + "'select pg_postmaster_start_time()'")
 	s1.refuses("tarn replicate tank/db --to s2", "tarn allow-dataset tank/db /var/lib/mydb")
 	for _, v := range []*server{s1, s2} {
 		v.types("tarn allow-dataset tank/db /var/lib/mydb")
@@ -54,13 +53,13 @@ func programs(s *site, s1, s2 *server) {
 	}
 	s2.types("systemctl enable mydb.service")
 	s.says(s1.types("tarn replicate tank/db --to s2"), "stays mounted at /var/lib/mydb with its files open")
-	s.says(s1.sh(sql+"'select pg_postmaster_start_time()'"), started)
+	s.says(s1.sh(psql+"'select pg_postmaster_start_time()'"), started)
 	s1.types("systemctl enable mydb.service")
-	s1.sh("systemctl stop before; systemctl start mydb; " + sql + `"insert into t values ('planned')"`)
+	s1.sh("systemctl stop before; systemctl start mydb; " + psql + `"insert into t values ('planned')"`)
 	s2.refuses("systemctl start mydb", "dependency")
 
 	s1.types("tarn replica promote db/s2 --wait")
-	s.says(s2.until(sql+"'table t'"), "before\nplanned")
+	s.says(s2.until(psql+"'table t'"), "before\nplanned")
 	s1.sh("! systemctl is-active mydb tarn-share@db.target")
 	s2.sh("journalctl -u mydb | grep 'database system was shut down'; test \"$(zfs get -H -o value setuid,devices,sharenfs tank/db | sort -u)\" = off")
 	s1.sh("tarn replica promote home/s2 --wait")
@@ -69,7 +68,7 @@ func programs(s *site, s1, s2 *server) {
 	s2.sh("systemctl stop tarn-agent; ! systemctl is-active mydb smbd")
 	s2.refuses("touch /var/lib/mydb/stray", "Operation not permitted")
 	s2.sh("systemctl start tarn-agent")
-	s2.until(sql + `"insert into t values ('forced')"`)
+	s2.until(psql + `"insert into t values ('forced')"`)
 	s2.sh("tarn replica resync db/s1 --wait")
 
 	// With a lease and an agent that hangs, only the dead-man can end the server's writes.
@@ -79,6 +78,6 @@ func programs(s *site, s1, s2 *server) {
 	s2.until("systemctl show -p ExecMainStatus mydb | grep =9 && ! pgrep -x postgres")
 	s2.off()
 	s1.types("tarn takeover --s2-is-off")
-	s.says(s1.until(sql+"'table t'"), "before\nplanned\nforced")
+	s.says(s1.until(psql+"'table t'"), "before\nplanned\nforced")
 	s1.until("smbclient //localhost/home -U root%secret -c 'ls old'")
 }

@@ -18,16 +18,21 @@ func TestInstall(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
 		t.Skip("skipped: takes minutes; run make test-install")
 	}
-	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp", "psql", "smbd", "smbclient")
+	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp", "psql", "smbd", "smbclient", "syncoid", "sanoid")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
-	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees}
-	told := make(chan bool, len(stories))
+	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees}
+	told := make(chan bool, len(stories)+1)
 	t.Cleanup(func() {
 		for command, ran := range g.ran {
-			if !ran && len(told) == len(stories) {
+			if !ran && len(told) == cap(told) {
 				t.Errorf("nothing runs %q of %v", command, guidePages)
 			}
 		}
+	})
+	t.Run("offsite", func(t *testing.T) {
+		t.Parallel()
+		offsite(newSite(t, g, deb))
+		told <- true
 	})
 	for name, story := range stories {
 		t.Run(name, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 )
 
 // guidePages are the pages of the manual whose blocks marked sh TestInstall runs.
-var guidePages = []string{"docs/start/two-servers.md", "docs/start/install.md", "docs/operate/servers.md", "docs/start/uninstall.md", "docs/use/programs.md", "docs/use/trees.md"}
+var guidePages = []string{"docs/start/two-servers.md", "docs/start/install.md", "docs/operate/servers.md", "docs/start/uninstall.md", "docs/use/programs.md", "docs/use/trees.md", "docs/use/offsite.md"}
 
 // guide has the commands of guidePages, and whether each was run.
 type guide struct {
@@ -77,6 +77,7 @@ func (s *site) add(name string, number int, storage bool) *server {
 	if storage {
 		v.sh("truncate -s 8G /var/tank; zpool create tank /var/tank")
 	}
+	v.sh("rm -f /var/lib/man-db/auto-update") // indexing all manual pages takes longer than the installation
 	v.copyIn([]string{s.deb})
 	v.types("dpkg -i tarn_*.deb")
 	return v

@@ -200,6 +200,7 @@ func (c *cluster) allWell(ctx context.Context, want int) error {
 	if err != nil {
 		return err
 	}
+	var others []*tarnv1.Replica
 	well := 0
 	for _, r := range replicas {
 		state := r.GetReplicaState()
@@ -207,10 +208,12 @@ func (c *cluster) allWell(ctx context.Context, want int) error {
 			state == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
 		if r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && inPlace && r.GetObserved().GetMountpoint() != "" {
 			well++
+		} else {
+			others = append(others, r)
 		}
 	}
 	if well != want {
-		return fmt.Errorf("%d of %d replicas are well", well, want)
+		return fmt.Errorf("%d of %d replicas are well; the first of the others: %v", well, want, others[:min(1, len(others))])
 	}
 	return nil
 }

@@ -24,8 +24,12 @@ import (
 // madeIn is where the clusters of testdata's archives were made: their files name it.
 const madeIn = "/tmp/compat/c"
 
-// divergentCopies has the GUID of the divergent copy in each archive.
-var divergentCopies = map[string]string{"c0f5323.tar.gz": "3034245851139422501", "074b574.tar.gz": "13473090479733415180"}
+// stored describes each archive: the GUID of its divergent copy, and the number of replicas that have a
+// replica state. The share "alone" has a type with replication only in the later one.
+var stored = map[string]struct {
+	divergentCopy string
+	replicas      int
+}{"c0f5323.tar.gz": {"3034245851139422501", 2}, "074b574.tar.gz": {"13473090479733415180", 3}}
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a
 // snapshot, a rule, a user, a planned promotion, and a forced one that left a divergent copy.
@@ -57,10 +61,10 @@ func opensReleased(t *testing.T, archive string) {
 	if err := certify(processes); err != nil {
 		t.Fatal(err)
 	}
-	c := run(t, processes)
-	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, 2) })
+	c, want := run(t, processes), stored[filepath.Base(archive)]
+	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, want.replicas) })
 	c.copiesNewFile()
-	c.hasWhatWasStored(divergentCopies[filepath.Base(archive)])
+	c.hasWhatWasStored(want.divergentCopy)
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.hasFiles("web", "docs/first.txt", "docs/second.txt", "docs/third.txt", "docs/fourth.txt")
 	if out := c.must("operator", "snapshot", "inspect", filepath.Join(dir, "backup")); !strings.Contains(out, "checksum right") {

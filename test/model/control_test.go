@@ -126,6 +126,20 @@ func applyTo(f *raftfsm.FSM, cmd *raftv1.Command) *raftfsm.Result {
 	return result
 }
 
+// foundCluster applies the commands that make two hosts and the share type "t".
+func foundCluster(must func(verb any), version uint32, kind string, class tarnv1.FenceClass) {
+	must(&raftv1.InitCluster{ClusterId: "model"})
+	must(&raftv1.SetCommandVersion{Version: version})
+	for i, h := range hostNames {
+		must(&raftv1.RegisterHost{Host: &tarnv1.Host{
+			Id: h, Name: h, AvailabilityZone: fmt.Sprint("z", i), Backend: "m", Address: h + ":1", SessionId: "1", FenceClass: class,
+			Capabilities: map[string]string{"standing_rights": "true", "in_place": "true"},
+			Pools:        []*tarnv1.Pool{{Name: modelPool, ReplicationDomain: "d", TotalCapacityGib: 100, FreeCapacityGib: 100}},
+		}})
+	}
+	must(&raftv1.PutShareType{ShareType: &tarnv1.ShareType{Id: "t", Name: "t", ExtraSpecs: map[string]string{"replication_type": kind}}})
+}
+
 // first makes the state in which every run begins: a share with an active replica on
 // host a and one in sync on host b.
 func (c *control) first(kind string, class tarnv1.FenceClass, apart bool) uint16 {
@@ -135,16 +149,7 @@ func (c *control) first(kind string, class tarnv1.FenceClass, apart bool) uint16
 			panic(fmt.Sprintf("%T: %v, dropped %d", verb, r.Err, r.Dropped))
 		}
 	}
-	must(&raftv1.InitCluster{ClusterId: "model"})
-	must(&raftv1.SetCommandVersion{Version: c.rules.version})
-	for i, h := range hostNames {
-		must(&raftv1.RegisterHost{Host: &tarnv1.Host{
-			Id: h, Name: h, AvailabilityZone: fmt.Sprint("z", i), Backend: "m", Address: h + ":1", SessionId: "1", FenceClass: class,
-			Capabilities: map[string]string{"standing_rights": "true"},
-			Pools:        []*tarnv1.Pool{{Name: modelPool, ReplicationDomain: "d", TotalCapacityGib: 100, FreeCapacityGib: 100}},
-		}})
-	}
-	must(&raftv1.PutShareType{ShareType: &tarnv1.ShareType{Id: "t", Name: "t", ExtraSpecs: map[string]string{"replication_type": kind}}})
+	foundCluster(must, c.rules.version, kind, class)
 	must(&raftv1.CreateShare{
 		Share:   &tarnv1.Share{Id: modelShare, ProjectId: "p", SizeGib: 1, ShareProto: "NFS", ShareTypeId: "t", SnapshotSupport: true},
 		Replica: &tarnv1.Replica{Id: hostNames[0], HostId: hostNames[0], Pool: modelPool},

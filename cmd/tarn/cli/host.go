@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/cmd/tarn/command"
+	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -36,7 +37,7 @@ var hostView = view[*tarnv1.Host]{
 		{"ADMIN STATE", func(h *tarnv1.Host) string { return enumText(h.GetAdminState()) }},
 		{"REPLICAS", func(h *tarnv1.Host) string { return fmt.Sprint(h.GetReplicaCount()) }},
 		{"POOLS", func(h *tarnv1.Host) string { return poolNames(h, ",") }},
-		{"ADDRESS", (*tarnv1.Host).GetAddress},
+		{"ADDRESS", hostAddress},
 	},
 	detail: []column[*tarnv1.Host]{
 		{"ID", (*tarnv1.Host).GetId},
@@ -51,7 +52,7 @@ var hostView = view[*tarnv1.Host]{
 		{"Drain waits for", func(h *tarnv1.Host) string { return strings.Join(h.GetDrainBlockers(), "\n") }},
 		{"Replicas", func(h *tarnv1.Host) string { return fmt.Sprint(h.GetReplicaCount()) }},
 		{"Pools", func(h *tarnv1.Host) string { return poolNames(h, "\n") }},
-		{"Address", (*tarnv1.Host).GetAddress},
+		{"Address", hostAddress},
 		{"Backend", (*tarnv1.Host).GetBackend},
 		{"Version", (*tarnv1.Host).GetVersion},
 		{"Fence class", display.Fence},
@@ -288,7 +289,8 @@ var poolView = view[*tarnv1.PoolView]{
 func gibText(gib float64) string { return fmt.Sprintf("%.1f GiB", gib) }
 
 type poolCmd struct {
-	List poolList `cmd:"" help:"List pools."`
+	List  poolList           `cmd:"" help:"List pools."`
+	Eject local.PoolEjectCmd `cmd:"" help:"On an off-site host: finish the transfers to a pool, and export it."`
 }
 
 type poolList struct {

@@ -161,11 +161,12 @@ type replicaSet struct {
 	Property []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	Replace  bool     `help:"Replace all metadata instead of adding to it."`
 	Keep     string   `help:"Retention policy, such as 48h:1h,90d:1d; none keeps no history, and share selects the share's policy. Operators only." placeholder:"POLICY"`
+	offsiteFlags
 }
 
 // Validate is called by kong after parsing. It requires at least one change.
 func (c *replicaSet) Validate() error {
-	if len(c.Property) == 0 && c.Keep == "" {
+	if len(c.Property) == 0 && c.Keep == "" && !c.given() {
 		return errors.New("missing flags: --property=KEY=VALUE or --keep=POLICY")
 	}
 	return nil
@@ -177,6 +178,9 @@ func (c *replicaSet) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	r, err := a.replica(ctx, c.Replica)
+	if err == nil && c.given() {
+		r, err = c.apply(ctx, api, r)
+	}
 	if err == nil && c.Keep != "" {
 		r, err = a.setKeep(ctx, r, c.Keep, c.Yes)
 	}

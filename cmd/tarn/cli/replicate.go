@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"os"
 	"strings"
 	"time"
 
@@ -38,6 +39,9 @@ type replicateCmd struct {
 	NoHistory bool          `help:"Send only the current files, without the dataset's existing snapshots."`
 	DryRun    bool          `help:"Print the plan, and change nothing."`
 	Timeout   time.Duration `help:"How long to wait for the copy." default:"24h"`
+
+	// offsite is true if the target is an off-site host.
+	offsite bool
 }
 
 // Run adopts the dataset as a share and creates its copy. It can be repeated: if the dataset is
@@ -46,6 +50,9 @@ func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) erro
 	if err := c.check(); err != nil {
 		return err
 	}
+	name, _, _ := strings.Cut(c.To, "#")
+	target, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name}) // the plan reports an unknown host
+	c.offsite = target.GetOffsite()
 	answer, err := c.adopt(ctx, a)
 	if err != nil || c.DryRun {
 		return err
@@ -91,9 +98,18 @@ func (a *app) replicateDataset(ctx context.Context, req *tarnv1.ReplicateDataset
 
 // adopt prints the plan, asks for confirmation and starts the adoption of the dataset, unless it is a
 // share already.
-func (c *replicateCmd) adopt(ctx context.Context, a *app) (*tarnv1.ReplicateDatasetResponse, error) {
-	own, _ := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
-	answer, err := a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
+func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.ReplicateDatasetResponse, err error) {
+	own, unread := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
+	if c.Recursive && unread == nil && os.Geteuid() == 0 && cmp.Or(c.From, own.Name) == own.Name {
+		// Root's own command hands the tree over. If that fails, the plan names the remedy.
+		takeBack, _ := agent.HandTree(ctx, own.Defaults(), c.Dataset)
+		defer func() {
+			if answer.GetShare() == nil {
+				err = cmp.Or(err, takeBack())
+			}
+		}()
+	}
+	answer, err = a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
 		Dataset: c.Dataset, FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Allow: c.Allow, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths, Name: c.Name, ShareType: c.Type,
 		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, Recursive: c.Recursive, Exclude: c.Exclude, DryRun: true, MaxWait: durationpb.New(20 * time.Second),
 	})
@@ -188,6 +204,11 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	policy, to := plan.GetKeep(), req.GetToHost()
 	copied := cmp.Or(c.KeepCopy, policy)
 	fmt.Fprintf(w, "  it keeps %s\n", policyText(policy))
+	if c.offsite {
+		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeep)))
+		fmt.Fprintln(w, "  that copy may be a day behind, and is never mounted or promoted; `tarn replica set --help` has its settings")
+		return
+	}
 	if c.KeepCopy != "" {
 		fmt.Fprintf(w, "  its copy keeps %s\n", policyText(copied))
 	}

@@ -42,6 +42,7 @@ type root struct {
 
 	Host             hostCmd     `cmd:"" help:"Storage hosts."`
 	Pool             poolCmd     `cmd:"" help:"Storage pools, as the scheduler sees them."`
+	Offsite          offsiteCmd  `cmd:"" help:"Copies on a host far away, and the way back from them."`
 	AvailabilityZone zoneCmd     `cmd:"" name:"availability-zone" help:"Availability zones."`
 	User             userCmd     `cmd:"" help:"Users with a token, and revoked certificates."`
 	Policy           policyCmd   `cmd:"" help:"Rules for which users may perform which actions."`

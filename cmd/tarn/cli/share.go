@@ -190,7 +190,7 @@ type shareList struct {
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"List only shares with this metadata; repeatable."`
 	Public           bool     `help:"Include the public shares of other projects."`
 	Deleted          bool     `help:"List only soft-deleted shares, which are otherwise hidden."`
-	Sort             string   `help:"Sort by created_at, name or size_gib. A leading - reverses the order." placeholder:"KEY"`
+	Sort             string   `help:"Sort by created_at, name, size_gib, or condition (the worst first). A leading - reverses the order." placeholder:"KEY"`
 }
 
 func (c *shareList) request(ctx context.Context, a *app) (*tarnv1.ListSharesRequest, error) {

@@ -56,6 +56,9 @@ const (
 
 // Check checks the prerequisites for setting up this machine as s.
 func (s Server) Check(ctx context.Context) []Finding {
+	if s.Offsite {
+		return slices.Concat([]Finding{checkPackage(), CheckClock()}, CheckPools(ctx, s.Pools), CheckNodes(ctx, s.Join))
+	}
 	all := []Finding{checkPackage(), CheckAddress(s.Address), CheckClock()}
 	if len(s.Pools) > 0 {
 		all = append(append(all, CheckPools(ctx, s.Pools)...), nfsInstalled(s.NFS))
@@ -145,6 +148,22 @@ func CheckNodes(ctx context.Context, addresses []string) (all []Finding) {
 	return all
 }
 
+const importPool = "zpool import "
+
+// ExportPool exports a pool. It tries again for some seconds, because the agent may be listing the pool.
+func ExportPool(ctx context.Context, pool string) (err error) {
+	for range 10 {
+		if _, err = output(ctx, time.Hour, "zpool", "export", pool); err == nil || !strings.Contains(err.Error(), "busy") {
+			break
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Second):
+		}
+	}
+	return err
+}
+
 // CheckPools checks the version of ZFS and the health of the pools.
 func CheckPools(ctx context.Context, pools []string) []Finding {
 	if tool("zpool") == "" {
@@ -161,7 +180,7 @@ func CheckPools(ctx context.Context, pools []string) []Finding {
 		health, _, _ = strings.Cut(health, "\n")
 		switch f := Wrong("pool", "zpool status "+pool, "%s is %s", pool, health); {
 		case !found:
-			all = append(all, Wrong("pool", "zpool import "+pool, "there is no pool %s; `zpool list` has those that are imported", pool))
+			all = append(all, Wrong("pool", importPool+pool, "there is no pool %s; `zpool list` has those that are imported", pool))
 		case health == "ONLINE":
 			all = append(all, Fine("pool", "%s is online", pool))
 		case health == "DEGRADED":

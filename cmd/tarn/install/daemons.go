@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -35,7 +36,10 @@ func CheckNode(cfg controlplane.Config) []Finding {
 // cfg must be filled in.
 func CheckAgent(cfg agent.Config) []Finding {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
-	all := []Finding{CheckAddress(host), checkCertificate("agent", cfg.PKIDir, "`tarn setup --invite --returning "+cfg.Name+"` on a server with a control-plane node prints the command")}
+	all := []Finding{checkCertificate("agent", cfg.PKIDir, "`tarn setup --invite --returning "+cfg.Name+"` on a server with a control-plane node prints the command")}
+	if !cfg.Offsite.Enabled {
+		all = slices.Insert(all, 0, CheckAddress(host))
+	}
 	if cfg.Helper.Socket != "" && cfg.DataDir == AgentDir {
 		all = append(all, checkOwner(AgentDir, cfg.Helper.User))
 		if err := agent.CheckHelperFile(AgentFile); err != nil {
@@ -53,6 +57,14 @@ func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
 			pools = append(pools, p.Name)
 		}
 		all = CheckPools(ctx, pools)
+	}
+	if cfg.Offsite.Enabled {
+		for i, f := range all {
+			if strings.HasPrefix(f.Fix, importPool) { // rotated disks are away most of the time
+				all[i] = f.note()
+			}
+		}
+		return all
 	}
 	if err := cfg.CheckExports(); err != nil && cfg.Export.Server == "kernel" {
 		all = append(all, Wrong("nfs", "", "%v", err))

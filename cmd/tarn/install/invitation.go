@@ -22,12 +22,18 @@ type Invitation struct {
 	Returning string
 	// Addresses are those of all control-plane nodes.
 	Addresses []string
+	// Offsite means that Host is the token of an off-site host. Node is then "".
+	Offsite bool
 }
 
 // Text returns the printed form: Host, the other fields in base64, and a checksum, separated by plus
 // signs. Only the secret of Node is included, because both tokens have the same prefix.
 func (i Invitation) Text() string {
-	rest := strings.Join(append([]string{i.Node[strings.LastIndexByte(i.Node, '.')+1:], i.Returning}, i.Addresses...), "\n")
+	node := i.Node[strings.LastIndexByte(i.Node, '.')+1:]
+	if i.Offsite {
+		node = string(identity.RoleOffsite)
+	}
+	rest := strings.Join(append([]string{node, i.Returning}, i.Addresses...), "\n")
 	text := i.Host + "+" + base64.RawURLEncoding.EncodeToString([]byte(rest))
 	return fmt.Sprintf("%s+%08x", text, crc32.ChecksumIEEE([]byte(text)))
 }
@@ -46,8 +52,8 @@ func ParseInvitation(text string) (Invitation, error) {
 	if _, wrong := identity.ParseToken(parts[0]); wrong != nil || err != nil || len(fields) < 3 {
 		return Invitation{}, errInvitation
 	}
-	i := Invitation{Host: parts[0], Returning: fields[1], Addresses: fields[2:]}
-	if fields[0] != "" {
+	i := Invitation{Host: parts[0], Returning: fields[1], Addresses: fields[2:], Offsite: fields[0] == string(identity.RoleOffsite)}
+	if fields[0] != "" && !i.Offsite {
 		i.Node = i.Host[:strings.LastIndexByte(i.Host, '.')+1] + fields[0]
 	}
 	for _, a := range i.Addresses {

@@ -30,6 +30,8 @@ type Server struct {
 	Node bool
 	// Writable is true if the machine serves writable shares.
 	Writable bool
+	// Offsite is true if the machine only keeps copies. It then has no address, node or NFS server.
+	Offsite bool
 }
 
 // NodeAddress returns the address of the machine's control-plane node.
@@ -66,8 +68,11 @@ func (s Server) NodeConfig() string {
 
 // AgentConfig returns the content of AgentFile.
 func (s Server) AgentConfig(ctx context.Context) (string, error) {
-	text := fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\njoin = %s\navailability_zone = %q\nstorage = \"zfs\"\n",
-		s.Name, AgentDir, net.JoinHostPort(s.Address, "7410"), List(s.Nodes()), s.Zone)
+	advertise, offsite := fmt.Sprintf("advertise = %q\n", net.JoinHostPort(s.Address, "7410")), ""
+	if s.Offsite {
+		advertise, offsite = "", "\n[offsite]\nenabled = true\nhold = \"30d\"\n"
+	}
+	text := fmt.Sprintf("name = %q\ndata_dir = %q\n%sjoin = %s\navailability_zone = %q\nstorage = \"zfs\"\n%s", s.Name, AgentDir, advertise, List(s.Nodes()), s.Zone, offsite)
 	for _, pool := range s.Pools {
 		table, err := PoolTable(ctx, pool, "main")
 		if err != nil {
@@ -79,7 +84,7 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	if s.Writable {
 		text += WritableTable(s.Address)
 	}
-	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = true\n", nil
+	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = " + strconv.FormatBool(!s.Offsite) + "\n", nil
 }
 
 // PoolTable returns the [[pool]] table of AgentFile for one pool.

@@ -14,6 +14,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
+	"tarn/controlplane/notify"
 	"tarn/metrics"
 )
 
@@ -114,7 +115,7 @@ func (c *AgentCmd) Run(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	cfg.DeadmanCommand = deadman
+	cfg.DeadmanCommand, cfg.Tell = deadman, notify.Tell
 	cfg.Version, cfg.Revision = a.Version, a.Revision
 	if err = a.runAgent(ctx, cfg); err != nil {
 		a.printProblems(install.CheckAgent(cfg.Defaults()))

@@ -20,7 +20,10 @@ import (
 )
 
 // DoctorCmd is `tarn doctor`.
-type DoctorCmd struct{}
+type DoctorCmd struct {
+	// patience is how long a problem with a control-plane node is examined again before it is reported.
+	patience time.Duration
+}
 
 // Run checks the clock, this machine's daemons and their connections to the control plane, and prints
 // the findings.
@@ -31,13 +34,33 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 	if err := needRoot(); err != nil {
 		return err
 	}
+	end, found := time.Now().Add(c.patience), examine(ctx)
+	if c.patience > 0 && hasNodeProblem(found) {
+		fmt.Fprintln(a.Stderr, "== wait until the control-plane nodes reach each other")
+	}
+	for hasNodeProblem(found) && time.Now().Before(end) {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+			found = examine(ctx)
+		}
+	}
+	return a.printFindings(found)
+}
+
+func hasNodeProblem(all []install.Finding) bool {
+	return slices.ContainsFunc(problemsOf(all), func(f install.Finding) bool { return f.Subject == "node" })
+}
+
+func examine(ctx context.Context) []install.Finding {
 	e := &examination{found: []install.Finding{install.CheckClock()}}
 	e.checkLocalNode(ctx)
 	e.checkLocalAgent(ctx)
 	if e.material != nil {
 		e.checkCluster(ctx)
 	}
-	return a.printFindings(e.found)
+	return e.found
 }
 
 func needRoot() error {
@@ -93,7 +116,10 @@ func (e *examination) checkLocalAgent(ctx context.Context) {
 	if cfg = cfg.Defaults(); e.configLoaded(install.AgentFile, err) {
 		e.add(install.CheckAgent(cfg)...)
 		e.add(append(install.CheckStorage(ctx, cfg), install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen))...)
-		e.addDaemon(cfg.PKIDir, cfg.Join...)
+		e.add(install.CheckLines(ctx, cfg.Listen)...)
+		if e.addDaemon(cfg.PKIDir, cfg.Join...); cfg.Offsite.Enabled {
+			e.ids = nil // the nodes need not reach it
+		}
 	}
 }
 
@@ -121,6 +147,9 @@ func (e *examination) checkNode(ctx context.Context, address string) install.Fin
 		return install.Wrong("clock", install.SetClock, "differs by %s from that of %s", off.Round(time.Second), address)
 	case node.GetWaitsFor() != "":
 		return install.Wrong("node", "", "%s: %s", address, node.GetWaitsFor())
+	}
+	if len(e.ids) == 0 {
+		return install.Fine("node", "%s answers", strings.TrimSpace(node.GetName()+" "+address))
 	}
 	return install.Fine("node", "%s answers, and reaches this machine", strings.TrimSpace(node.GetName()+" "+address))
 }

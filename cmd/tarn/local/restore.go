@@ -47,13 +47,53 @@ func (c *RestoreCmd) Run(ctx context.Context, a *App) error {
 			return err
 		}
 	}
-	i, err := a.invite(ctx, "")
+	i, err := a.invite(ctx, "", false)
 	if err != nil {
 		return err
 	}
-	a.PrintResult(i.Text(), "Shares are served again when every other machine of the cluster has run:\n  tarn setup --rejoin %s\n"+
+	a.PrintResult(i.Text(), "Shares are served again when every other server and witness of the cluster has run:\n  tarn setup --rejoin %s\n"+
 		"`tarn host orphans list` then has the shares that are newer than the backup; `tarn share manage DATASET --host HOST` takes one in.", i.Text())
-	return nil
+	return a.suggestRecovery(ctx)
+}
+
+// suggestRecovery names the command that brings lost shares back, for each off-site host.
+func (a *App) suggestRecovery(ctx context.Context) error {
+	api, err := a.API.Client()
+	if err != nil {
+		return err
+	}
+	list, err := api.Hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{})
+	for _, h := range list.GetHosts() {
+		if !h.GetOffsite() {
+			continue
+		}
+		if i, err := a.invite(ctx, h.GetName(), true); err == nil { // a revoked host gets none
+			fmt.Fprintf(a.Stderr, "\nOn the off-site host %s, only if this server's address is new:\n  tarn setup --rejoin %s\nHere, to bring lost shares back from it:\n  tarn offsite recover %[1]s\n", h.GetName(), i.Text())
+		}
+	}
+	return err
+}
+
+// openBackup opens a backup. One from an off-site host is decrypted into a file that has no name.
+func openBackup(path string, ca *identity.CA, dir string) (*os.File, error) {
+	f, err := openState(path)
+	if err != nil || !backup.IsSealed(f) {
+		return f, err
+	}
+	defer f.Close() //nolint:errcheck // opened read-only
+	secret, err := ca.KeyPEM()
+	if err != nil {
+		return nil, err
+	}
+	plain, err := os.CreateTemp(dir, "restore-")
+	if err != nil {
+		return nil, err
+	}
+	if err = cmp.Or(os.Remove(plain.Name()), backup.Unseal(plain, secret, f), rewind(plain)); err != nil {
+		_ = plain.Close() // its content is of no use
+		return nil, command.Fail(command.ExitRefused, "%s: %w", path, err).Next("give --ca with the copy of %s from the safe place", install.NodePKI)
+	}
+	return plain, nil
 }
 
 // restore replaces the node's state with the backup and leaves the node stopped. If that fails, it
@@ -63,7 +103,7 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	if err != nil {
 		return command.Usage("%w", err).Next("give --ca with a copy of %s of any control-plane node", install.NodePKI)
 	}
-	f, err := openState(c.File)
+	f, err := openBackup(c.File, ca, cfg.DataDir)
 	if err != nil {
 		return err
 	}

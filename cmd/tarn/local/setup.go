@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
@@ -23,6 +24,7 @@ type SetupCmd struct {
 	Join          string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
 	Rejoin        string   `xor:"mode" help:"Rejoin the cluster with this token, after a long outage, a reinstallation, or a restore on another machine." placeholder:"TOKEN"`
 	Invite        bool     `xor:"mode" help:"Print the setup command for the next machine."`
+	Offsite       bool     `help:"With --invite: for a host that only keeps copies, may be away or behind NAT, and gets no rights. With --join: refuse any other token."`
 	Leave         bool     `xor:"mode" help:"Stop tarn on this machine and give every dataset its original name back. Copies become read-only. Needs no cluster."`
 	Returning     string   `help:"With --invite: the existing host that will rejoin." placeholder:"HOST"`
 	Lost          string   `help:"With --invite, after a takeover: declare that this server will never run again with its old state." placeholder:"NAME"`
@@ -48,6 +50,9 @@ type step struct {
 func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 	if c.Writable && (c.Invite || c.Leave || c.Witness || c.Rejoin != "" || c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks) {
 		return command.Usage("--writable goes with --pool and --join, or alone").Next("run `tarn setup --writable` on each storage host, as a separate command")
+	}
+	if c.Offsite && !c.Invite && c.Join == "" {
+		return command.Usage("--offsite goes with --invite or --join").Next("`tarn setup --invite --offsite` at home prints the command for this machine")
 	}
 	if c.Invite || c.Returning != "" || c.Lost != "" {
 		if c.DryRun || !c.Invite {
@@ -99,6 +104,12 @@ func (c *SetupCmd) invitation(a *App) (i install.Invitation, err error) {
 	if i, err = install.ParseInvitation(text); err != nil {
 		return i, command.Usage("%w", err).Next(inviteHint)
 	}
+	switch {
+	case c.Offsite && !i.Offsite:
+		return i, command.Usage("this token would make the machine a full member, with the rights of an operator").Next("`tarn setup --invite --offsite` at home prints one for an off-site host")
+	case i.Offsite && (c.Witness || c.Writable || c.NFS+c.Address != ""):
+		return i, command.Usage("this token is for an off-site host, which has no vote, no address and no NFS server").Next("give only --pool, or take a token of `tarn setup --invite`")
+	}
 	return i, nil
 }
 
@@ -115,6 +126,9 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	s := install.Server{
 		Name: cmp.Or(i.Returning, c.Name, host), Pools: slices.Compact(slices.Sorted(slices.Values(c.Pool))), Join: i.Addresses, Node: i.Host == "" || i.Node != "",
 		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()), Writable: c.Writable,
+	}
+	if s.Offsite = i.Offsite; s.Offsite {
+		s.NFS = "none"
 	}
 	switch s.Zone = cmp.Or(c.Zone, s.Name); {
 	case len(c.Pool) == 0 && !c.Witness:
@@ -142,11 +156,18 @@ func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) er
 	if err != nil {
 		return err
 	}
-	if err := c.runStepsAndDoctor(ctx, a, steps); err != nil || c.DryRun || !s.Node {
+	if err := c.runStepsAndDoctor(ctx, a, steps); err != nil || c.DryRun {
 		return err
 	}
+	if s.Offsite {
+		fmt.Fprintf(a.Stderr, "\nAt home, keep a copy of %s in a safe place, and give this host its copies:\n  tarn replicate DATASET --to %s\n"+
+			"Here, to get a mail when home is silent or orders a deletion:\n  tarn offsite notify 'smtp://USER:PASSWORD@MAILSERVER?to=ADDRESS'\n", install.NodePKI, s.Name)
+	}
+	if !s.Node {
+		return nil
+	}
 	if len(i.Addresses) <= 1 {
-		if err := a.printInvitation(ctx, ""); err != nil {
+		if err := a.printInvitation(ctx, "", false); err != nil {
 			return err
 		}
 	}
@@ -179,12 +200,13 @@ func (c *SetupCmd) refuseOnProblems(a *App, found []install.Finding) error {
 	return nil
 }
 
-// runStepsAndDoctor runs the steps and then, unless this is a dry run, the doctor.
+// runStepsAndDoctor runs the steps and then, unless this is a dry run, the doctor. The other nodes may take
+// some seconds to notice that this one is back.
 func (c *SetupCmd) runStepsAndDoctor(ctx context.Context, a *App, steps []step) error {
 	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err
 	}
-	return (&DoctorCmd{}).Run(ctx, a)
+	return (&DoctorCmd{patience: 15 * time.Second}).Run(ctx, a)
 }
 
 func (c *SetupCmd) runSteps(ctx context.Context, a *App, steps []step) error {

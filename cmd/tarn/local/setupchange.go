@@ -97,6 +97,9 @@ func (d daemons) checkInvitation(i install.Invitation) error {
 	if d.node != nil {
 		dir = d.node.PKIDir
 	}
+	if d.agent != nil && d.agent.Offsite.Enabled && !i.Offsite {
+		return command.Fail(command.ExitRefused, "the token is for a server, and must not get to an off-site host").Next("`tarn setup --invite --returning %s` at home prints the right one", name)
+	}
 	if i.Returning != "" && i.Returning != name {
 		return command.Fail(command.ExitRefused, "the token is for host %s, and this machine is %s", i.Returning, name).Next(inviteHint)
 	}

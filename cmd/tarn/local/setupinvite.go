@@ -9,6 +9,7 @@ import (
 	"tarn/agent"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
+	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -21,7 +22,7 @@ func (c *SetupCmd) invite(ctx context.Context, a *App) error {
 	}
 	s, err := a.API.Status(ctx)
 	switch other := s.GetNode().GetOther(); {
-	case other.GetSaidOffAt() == nil || c.Returning != "":
+	case other.GetSaidOffAt() == nil || c.Returning != "" || c.Offsite:
 	case strings.EqualFold(c.Lost, other.GetName()):
 		_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: other.GetId()})
 	default:
@@ -31,12 +32,12 @@ func (c *SetupCmd) invite(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	return a.printInvitation(ctx, c.Returning)
+	return a.printInvitation(ctx, c.Returning, c.Offsite)
 }
 
 // invite creates the join tokens for another machine. It includes a token for a control-plane node
 // unless four nodes are running: a fourth is allowed so that it can replace one of three.
-func (a *App) invite(ctx context.Context, returning string) (i install.Invitation, err error) {
+func (a *App) invite(ctx context.Context, returning string, offsite bool) (i install.Invitation, err error) {
 	api, err := a.API.Client()
 	if err != nil {
 		return i, err
@@ -45,14 +46,18 @@ func (a *App) invite(ctx context.Context, returning string) (i install.Invitatio
 	if err != nil {
 		return i, err
 	}
-	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "agent", NodeId: returning})
-	i = install.Invitation{Host: host.GetToken(), Addresses: addressesOf(s.GetRaftServers())}
-	if err == nil && returning != "" {
-		var h *tarnv1.Host
-		h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: returning})
-		i.Returning = h.GetName()
+	i = install.Invitation{Addresses: addressesOf(s.GetRaftServers()), Offsite: offsite}
+	if returning != "" {
+		h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: returning}) // the token's refusal names an unknown host
+		i.Returning, i.Offsite = h.GetName(), offsite || h.GetOffsite()
 	}
-	if running := slices.DeleteFunc(s.GetRaftServers(), isSilent); err != nil || len(running) >= 4 {
+	role := identity.RoleAgent
+	if i.Offsite {
+		role = identity.RoleOffsite
+	}
+	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: string(role), NodeId: returning})
+	i.Host = host.GetToken()
+	if running := slices.DeleteFunc(s.GetRaftServers(), isSilent); err != nil || len(running) >= 4 || i.Offsite {
 		return i, err
 	}
 	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})
@@ -64,8 +69,8 @@ func isSilent(s *tarnv1.RaftServer) bool {
 	return !s.GetLeader() && (s.GetLastContact() == nil || s.GetLastContact().AsDuration() > 10*time.Second)
 }
 
-func (a *App) printInvitation(ctx context.Context, returning string) error {
-	i, err := a.invite(ctx, returning)
+func (a *App) printInvitation(ctx context.Context, returning string, offsite bool) error {
+	i, err := a.invite(ctx, returning, offsite)
 	if err != nil {
 		return err
 	}
@@ -80,6 +85,8 @@ func (a *App) printInvitation(ctx context.Context, returning string) error {
 	switch {
 	case returning != "":
 		a.PrintResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
+	case offsite:
+		a.PrintResult(i.Text(), "\nOn the off-site host, which has to reach %s and port 7410 of each server, %s:\n  tarn setup --join %s --pool POOL", strings.Join(i.Addresses, ", "), secret, i.Text())
 	case i.Node != "" && len(i.Addresses) == 2:
 		a.PrintResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())
 	default:

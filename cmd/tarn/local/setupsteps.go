@@ -52,8 +52,10 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 		if s.Writable {
 			all = append(all, engineSteps(ctx, agent.ExportConfig{})...)
 		}
-		all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS}, writeStep(install.AgentFile, text),
-			step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
+		if !s.Offsite {
+			all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS})
+		}
+		all = append(all, writeStep(install.AgentFile, text), step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
 	}
 	if n.foundsCluster() {
 		all = append(all, step{"make the share type " + DefaultShareType + ", and lift the quotas of the project default", n.createDefaults})

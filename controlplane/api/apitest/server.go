@@ -85,7 +85,8 @@ func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *
 	if version >= raftfsm.Version6 {
 		s.SetLeaseWait(reconcile.DefaultPolicy().LeaseWait)
 	}
-	soft.Lead(time.Now())
+	// A host that never reports would count as silent in a slow test. Tests of silence call Lead themselves.
+	soft.Lead(time.Now().Add(time.Hour))
 	s.Leases.Lead(time.Now())
 	node := members{uuid.NewString(), &s.Deposed}
 	none := func() []string { return nil }

@@ -62,7 +62,7 @@ func (n *Node) hostMembers(have gossip.Keyring) []*tarnv1.GossipMember {
 	var out []*tarnv1.GossipMember
 	v := n.cfg.View()
 	for h := range v.Hosts() {
-		if v.Revoked(h.GetId()) {
+		if v.Revoked(h.GetId()) || h.GetOffsite() {
 			continue
 		}
 		m := &tarnv1.GossipMember{

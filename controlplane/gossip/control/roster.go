@@ -98,6 +98,9 @@ func hostAddress(h *tarnv1.Host) string {
 func (r *roster) list() *tarnv1.GossipRoster {
 	out, v := &tarnv1.GossipRoster{}, r.view()
 	for h := range v.Hosts() {
+		if h.GetOffsite() {
+			continue
+		}
 		out.Peers = append(out.Peers, &tarnv1.GossipPeer{Id: h.GetId(), Role: gossip.RoleAgent.String(), Address: hostAddress(h)})
 	}
 	r.mu.Lock()

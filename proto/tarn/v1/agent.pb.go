@@ -493,6 +493,8 @@ type Assignment struct {
 	Tree          *Tree  `protobuf:"bytes,332,opt,name=tree,proto3" json:"tree,omitempty"`
 	Container     string `protobuf:"bytes,333,opt,name=container,proto3" json:"container,omitempty"`
 	WantedDataset string `protobuf:"bytes,334,opt,name=wanted_dataset,json=wantedDataset,proto3" json:"wanted_dataset,omitempty"`
+	// The settings of an off-site replica, without synced_at.
+	Offsite       *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -828,6 +830,13 @@ func (x *Assignment) GetWantedDataset() string {
 	return ""
 }
 
+func (x *Assignment) GetOffsite() *Offsite {
+	if x != nil {
+		return x.Offsite
+	}
+	return nil
+}
+
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
 // per revision.
 type RootDirectory struct {
@@ -974,7 +983,9 @@ type Peer struct {
 	// States from before this time are not sent as history.
 	HistorySince *timestamppb.Timestamp `protobuf:"bytes,261,opt,name=history_since,json=historySince,proto3" json:"history_since,omitempty"`
 	// GUID of the peer's newest snapshot according to the Raft log; 0 if it has none.
-	HeadGuid      uint64 `protobuf:"fixed64,262,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
+	HeadGuid uint64 `protobuf:"fixed64,262,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
+	// Where an off-site host calls this peer, which cannot call it.
+	Address       string `protobuf:"bytes,340,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1049,6 +1060,13 @@ func (x *Peer) GetHeadGuid() uint64 {
 		return x.HeadGuid
 	}
 	return 0
+}
+
+func (x *Peer) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
 }
 
 // CloneSource locates the snapshot from which a new share is created, on a pool of the same
@@ -1235,8 +1253,11 @@ type Exports struct {
 	FormerClients []string `protobuf:"bytes,9,rep,name=former_clients,json=formerClients,proto3" json:"former_clients,omitempty"`
 	// Set by the agent: snapshots that retention removes next. Clients lose their open files in them.
 	ExpiredSnapshots []string `protobuf:"bytes,260,rep,name=expired_snapshots,json=expiredSnapshots,proto3" json:"expired_snapshots,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The share is a member of a group. NFSv3 clients enter it from the export above it. Its service address
+	// is that of the group's share, with a longer path.
+	Member        bool `protobuf:"varint,330,opt,name=member,proto3" json:"member,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Exports) Reset() {
@@ -1337,6 +1358,13 @@ func (x *Exports) GetExpiredSnapshots() []string {
 		return x.ExpiredSnapshots
 	}
 	return nil
+}
+
+func (x *Exports) GetMember() bool {
+	if x != nil {
+		return x.Member
+	}
+	return false
 }
 
 type ExportRule struct {
@@ -1488,7 +1516,9 @@ type ReportRequest struct {
 	SentAt            *timestamppb.Timestamp `protobuf:"bytes,240,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,241,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
 	// Client connections to this host's service addresses. Only in a full report.
-	Connections   []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
+	Connections []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
+	// From an off-site host: the orders that wait, at most 1000.
+	HeldOrders    []*HeldOrder `protobuf:"bytes,340,rep,name=held_orders,json=heldOrders,proto3" json:"held_orders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1666,6 +1696,13 @@ func (x *ReportRequest) GetCertificateEndsAt() *timestamppb.Timestamp {
 func (x *ReportRequest) GetConnections() []*Connections {
 	if x != nil {
 		return x.Connections
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetHeldOrders() []*HeldOrder {
+	if x != nil {
+		return x.HeldOrders
 	}
 	return nil
 }
@@ -3992,7 +4029,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xd0\f\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xfd\f\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -4044,7 +4081,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"memberName\x12\"\n" +
 	"\x04tree\x18\xcc\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12\x1d\n" +
 	"\tcontainer\x18\xcd\x02 \x01(\tR\tcontainer\x12&\n" +
-	"\x0ewanted_dataset\x18\xce\x02 \x01(\tR\rwantedDataset\"c\n" +
+	"\x0ewanted_dataset\x18\xce\x02 \x01(\tR\rwantedDataset\x12+\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -4054,7 +4092,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xf6\x01\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x91\x02\n" +
 	"\x04Peer\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
@@ -4062,7 +4100,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x11resync_generation\x18\x8c\x01 \x01(\x04R\x10resyncGeneration\x12(\n" +
 	"\x04keep\x18\x84\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12@\n" +
 	"\rhistory_since\x18\x85\x02 \x01(\v2\x1a.google.protobuf.TimestampR\fhistorySince\x12\x1c\n" +
-	"\thead_guid\x18\x86\x02 \x01(\x06R\bheadGuid\"\x82\x01\n" +
+	"\thead_guid\x18\x86\x02 \x01(\x06R\bheadGuid\x12\x19\n" +
+	"\aaddress\x18\xd4\x02 \x01(\tR\aaddress\"\x82\x01\n" +
 	"\vCloneSource\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +
@@ -4076,7 +4115,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\arelease\x18\x04 \x01(\bR\arelease\x12+\n" +
 	"\x11group_snapshot_id\x18\xca\x02 \x01(\tR\x0fgroupSnapshotId\x12\x1e\n" +
 	"\n" +
-	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\xf6\x02\n" +
+	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\x8f\x03\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
@@ -4087,7 +4126,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tlease_end\x18\a \x01(\x03R\bleaseEnd\x12\x12\n" +
 	"\x04path\x18\b \x01(\tR\x04path\x12%\n" +
 	"\x0eformer_clients\x18\t \x03(\tR\rformerClients\x12,\n" +
-	"\x11expired_snapshots\x18\x84\x02 \x03(\tR\x10expiredSnapshots\"\x88\x01\n" +
+	"\x11expired_snapshots\x18\x84\x02 \x03(\tR\x10expiredSnapshots\x12\x17\n" +
+	"\x06member\x18\xca\x02 \x01(\bR\x06member\"\x88\x01\n" +
 	"\n" +
 	"ExportRule\x12$\n" +
 	"\x0eaccess_rule_id\x18\x01 \x01(\tR\faccessRuleId\x12\x1b\n" +
@@ -4095,7 +4135,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xd5\a\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\x8b\b\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -4119,7 +4159,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\fanother_life\x18> \x01(\bR\vanotherLife\x124\n" +
 	"\asent_at\x18\xf0\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x12K\n" +
 	"\x13certificate_ends_at\x18\xf1\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x127\n" +
-	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\"\xfd\x01\n" +
+	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
+	"\vheld_orders\x18\xd4\x02 \x03(\v2\x12.tarn.v1.HeldOrderR\n" +
+	"heldOrders\"\xfd\x01\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
@@ -4395,24 +4437,26 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*KeepPolicy)(nil),            // 47: tarn.v1.KeepPolicy
 	(*Mirror)(nil),                // 48: tarn.v1.Mirror
 	(*Tree)(nil),                  // 49: tarn.v1.Tree
-	(*timestamppb.Timestamp)(nil), // 50: google.protobuf.Timestamp
-	(AccessLevel)(0),              // 51: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 52: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 53: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 54: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 55: tarn.v1.GossipState
-	(*GossipOrders)(nil),          // 56: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 57: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 58: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 59: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 60: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 61: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 62: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 63: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 64: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 65: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 66: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 67: tarn.v1.TreeSurvey
+	(*Offsite)(nil),               // 50: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 51: google.protobuf.Timestamp
+	(AccessLevel)(0),              // 52: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 53: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 54: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 55: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 56: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 57: tarn.v1.HeldOrder
+	(*GossipOrders)(nil),          // 58: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 59: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 60: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 61: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 62: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 63: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 64: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 65: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 66: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 67: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 68: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 69: tarn.v1.TreeSurvey
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	41, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
@@ -4437,87 +4481,89 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
 	48, // 20: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
 	49, // 21: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	47, // 22: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	50, // 23: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	8,  // 24: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	13, // 25: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	0,  // 26: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	38, // 27: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	38, // 28: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	51, // 29: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	27, // 30: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	26, // 31: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	52, // 32: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	18, // 33: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	53, // 34: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	54, // 35: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	25, // 36: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	55, // 37: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	50, // 38: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	50, // 39: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	39, // 40: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	17, // 41: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	56, // 42: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 43: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	39, // 44: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	19, // 45: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	22, // 46: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	23, // 47: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	24, // 48: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	20, // 49: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	57, // 50: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	58, // 51: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	59, // 52: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	60, // 53: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	21, // 54: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	47, // 55: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	50, // 56: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	61, // 57: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	49, // 58: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	44, // 59: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	50, // 60: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	42, // 61: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	62, // 62: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	32, // 63: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	63, // 64: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	33, // 65: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	64, // 66: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	34, // 67: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	34, // 68: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	53, // 69: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	65, // 70: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	31, // 71: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	66, // 72: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	30, // 73: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	28, // 74: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	40, // 75: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	67, // 76: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	29, // 77: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	42, // 78: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	50, // 79: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	50, // 80: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	50, // 81: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	50, // 82: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	50, // 83: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	36, // 84: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	36, // 85: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	36, // 86: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	42, // 87: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	42, // 88: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	42, // 89: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	1,  // 90: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 91: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 92: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	35, // 93: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 94: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 95: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 96: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	37, // 97: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	94, // [94:98] is the sub-list for method output_type
-	90, // [90:94] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	50, // 22: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	47, // 23: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	51, // 24: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	8,  // 25: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	13, // 26: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	0,  // 27: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	38, // 28: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	38, // 29: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	52, // 30: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	27, // 31: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	26, // 32: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	53, // 33: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	18, // 34: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	54, // 35: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	55, // 36: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	25, // 37: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	56, // 38: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	51, // 39: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	51, // 40: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	39, // 41: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	57, // 42: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	17, // 43: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	58, // 44: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	3,  // 45: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	39, // 46: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	19, // 47: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	22, // 48: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	23, // 49: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	24, // 50: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	20, // 51: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	59, // 52: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	60, // 53: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	61, // 54: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	62, // 55: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	21, // 56: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	47, // 57: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	51, // 58: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	63, // 59: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	49, // 60: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	44, // 61: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	51, // 62: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	42, // 63: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	64, // 64: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	32, // 65: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	65, // 66: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	33, // 67: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	66, // 68: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	34, // 69: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	34, // 70: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	54, // 71: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	67, // 72: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	31, // 73: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	68, // 74: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	30, // 75: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	28, // 76: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	40, // 77: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	69, // 78: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	29, // 79: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	42, // 80: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	51, // 81: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	51, // 82: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	51, // 83: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	51, // 84: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	51, // 85: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	36, // 86: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	36, // 87: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	36, // 88: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	42, // 89: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	42, // 90: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	42, // 91: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	1,  // 92: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 93: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 94: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	35, // 95: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 96: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 97: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 98: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	37, // 99: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	96, // [96:100] is the sub-list for method output_type
+	92, // [92:96] is the sub-list for method input_type
+	92, // [92:92] is the sub-list for extension type_name
+	92, // [92:92] is the sub-list for extension extendee
+	0,  // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

@@ -183,6 +183,10 @@ const (
 	ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES   ProblemKind = 35
 	ProblemKind_PROBLEM_KIND_UPGRADE_DUE        ProblemKind = 36
 	ProblemKind_PROBLEM_KIND_RECEIVER_FAILING   ProblemKind = 37
+	// An order to destroy data waits for the hold time of an off-site host.
+	ProblemKind_PROBLEM_KIND_ORDER_HELD ProblemKind = 38
+	// An off-site host has had no contact with the cluster for too long. Only that host tells of it.
+	ProblemKind_PROBLEM_KIND_HOME_SILENT ProblemKind = 39
 )
 
 // Enum value maps for ProblemKind.
@@ -226,6 +230,8 @@ var (
 		35: "PROBLEM_KIND_DIVERGENT_COPIES",
 		36: "PROBLEM_KIND_UPGRADE_DUE",
 		37: "PROBLEM_KIND_RECEIVER_FAILING",
+		38: "PROBLEM_KIND_ORDER_HELD",
+		39: "PROBLEM_KIND_HOME_SILENT",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":        0,
@@ -266,6 +272,8 @@ var (
 		"PROBLEM_KIND_DIVERGENT_COPIES":   35,
 		"PROBLEM_KIND_UPGRADE_DUE":        36,
 		"PROBLEM_KIND_RECEIVER_FAILING":   37,
+		"PROBLEM_KIND_ORDER_HELD":         38,
+		"PROBLEM_KIND_HOME_SILENT":        39,
 	}
 )
 
@@ -574,7 +582,8 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xd1\t\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\x8c\n" +
+	"\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -614,7 +623,9 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x14PROBLEM_KIND_ORPHANS\x10\"\x12!\n" +
 	"\x1dPROBLEM_KIND_DIVERGENT_COPIES\x10#\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UPGRADE_DUE\x10$\x12!\n" +
-	"\x1dPROBLEM_KIND_RECEIVER_FAILING\x10%B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x1dPROBLEM_KIND_RECEIVER_FAILING\x10%\x12\x1b\n" +
+	"\x17PROBLEM_KIND_ORDER_HELD\x10&\x12\x1c\n" +
+	"\x18PROBLEM_KIND_HOME_SILENT\x10'B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

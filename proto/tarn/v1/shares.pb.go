@@ -73,6 +73,71 @@ func (Consistency) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{0}
 }
 
+// Condition rates whether a share is served and copied as promised. A higher value is worse.
+type Condition int32
+
+const (
+	Condition_CONDITION_UNSPECIFIED Condition = 0
+	Condition_CONDITION_GOOD        Condition = 1
+	// Softly deleted, or not meant to have a copy.
+	Condition_CONDITION_NEUTRAL Condition = 2
+	// Changing or catching up.
+	Condition_CONDITION_BUSY Condition = 3
+	// A host has not reported yet.
+	Condition_CONDITION_UNKNOWN  Condition = 4
+	Condition_CONDITION_WARNING  Condition = 5
+	Condition_CONDITION_CRITICAL Condition = 6
+)
+
+// Enum value maps for Condition.
+var (
+	Condition_name = map[int32]string{
+		0: "CONDITION_UNSPECIFIED",
+		1: "CONDITION_GOOD",
+		2: "CONDITION_NEUTRAL",
+		3: "CONDITION_BUSY",
+		4: "CONDITION_UNKNOWN",
+		5: "CONDITION_WARNING",
+		6: "CONDITION_CRITICAL",
+	}
+	Condition_value = map[string]int32{
+		"CONDITION_UNSPECIFIED": 0,
+		"CONDITION_GOOD":        1,
+		"CONDITION_NEUTRAL":     2,
+		"CONDITION_BUSY":        3,
+		"CONDITION_UNKNOWN":     4,
+		"CONDITION_WARNING":     5,
+		"CONDITION_CRITICAL":    6,
+	}
+)
+
+func (x Condition) Enum() *Condition {
+	p := new(Condition)
+	*p = x
+	return p
+}
+
+func (x Condition) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Condition) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_shares_proto_enumTypes[1].Descriptor()
+}
+
+func (Condition) Type() protoreflect.EnumType {
+	return &file_tarn_v1_shares_proto_enumTypes[1]
+}
+
+func (x Condition) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Condition.Descriptor instead.
+func (Condition) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{1}
+}
+
 type Empty struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1551,14 +1616,22 @@ type ListSharesRequest struct {
 	Host string `protobuf:"bytes,11,opt,name=host,proto3" json:"host,omitempty"`
 	// Every pair must match.
 	Metadata map[string]string `protobuf:"bytes,12,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Sort key: created_at (default), name or size_gib. The prefix "-" sorts in descending order.
+	// Sort key: created_at (default), name, size_gib, or condition: the worst first, and then by name. The
+	// prefix "-" reverses the order.
 	Sort string `protobuf:"bytes,13,opt,name=sort,proto3" json:"sort,omitempty"`
 	// Only softly deleted shares, which other lists leave out.
 	IsSoftDeleted bool `protobuf:"varint,14,opt,name=is_soft_deleted,json=isSoftDeleted,proto3" json:"is_soft_deleted,omitempty"`
 	// Also the public shares of other projects.
 	WithPublic bool `protobuf:"varint,15,opt,name=with_public,json=withPublic,proto3" json:"with_public,omitempty"`
 	// List the members of this group, with its share. Without this or name, members are left out.
-	GroupId       string `protobuf:"bytes,330,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId string `protobuf:"bytes,330,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	// Any of these ids, at most 1,000.
+	Ids []string `protobuf:"bytes,350,rep,name=ids,proto3" json:"ids,omitempty"`
+	// Substring, in any letter case, of the name, the id, the project, or a replica's zone. For operators
+	// also of a replica's host.
+	Search string `protobuf:"bytes,351,opt,name=search,proto3" json:"search,omitempty"`
+	// The number of shares to skip before the first page.
+	Offset        int32 `protobuf:"varint,352,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1705,11 +1778,34 @@ func (x *ListSharesRequest) GetGroupId() string {
 	return ""
 }
 
+func (x *ListSharesRequest) GetIds() []string {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *ListSharesRequest) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
+}
+
+func (x *ListSharesRequest) GetOffset() int32 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
 type ListSharesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shares        []*Share               `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Total         int32                  `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	// On the first page of a list that is sorted by condition: how many of all its shares have each.
+	Conditions    []*ConditionCount `protobuf:"bytes,350,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1765,6 +1861,65 @@ func (x *ListSharesResponse) GetTotal() int32 {
 	return 0
 }
 
+func (x *ListSharesResponse) GetConditions() []*ConditionCount {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+type ConditionCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Condition     Condition              `protobuf:"varint,1,opt,name=condition,proto3,enum=tarn.v1.Condition" json:"condition,omitempty"`
+	Shares        int32                  `protobuf:"varint,2,opt,name=shares,proto3" json:"shares,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConditionCount) Reset() {
+	*x = ConditionCount{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConditionCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConditionCount) ProtoMessage() {}
+
+func (x *ConditionCount) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConditionCount.ProtoReflect.Descriptor instead.
+func (*ConditionCount) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ConditionCount) GetCondition() Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return Condition_CONDITION_UNSPECIFIED
+}
+
+func (x *ConditionCount) GetShares() int32 {
+	if x != nil {
+		return x.Shares
+	}
+	return 0
+}
+
 type UpdateShareRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1778,7 +1933,7 @@ type UpdateShareRequest struct {
 
 func (x *UpdateShareRequest) Reset() {
 	*x = UpdateShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	mi := &file_tarn_v1_shares_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +1945,7 @@ func (x *UpdateShareRequest) String() string {
 func (*UpdateShareRequest) ProtoMessage() {}
 
 func (x *UpdateShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	mi := &file_tarn_v1_shares_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +1958,7 @@ func (x *UpdateShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateShareRequest.ProtoReflect.Descriptor instead.
 func (*UpdateShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UpdateShareRequest) GetId() string {
@@ -1865,7 +2020,7 @@ type SetShareSpecsRequest struct {
 
 func (x *SetShareSpecsRequest) Reset() {
 	*x = SetShareSpecsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[21]
+	mi := &file_tarn_v1_shares_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +2032,7 @@ func (x *SetShareSpecsRequest) String() string {
 func (*SetShareSpecsRequest) ProtoMessage() {}
 
 func (x *SetShareSpecsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[21]
+	mi := &file_tarn_v1_shares_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +2045,7 @@ func (x *SetShareSpecsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShareSpecsRequest.ProtoReflect.Descriptor instead.
 func (*SetShareSpecsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetShareSpecsRequest) GetId() string {
@@ -1959,7 +2114,7 @@ type SetShareSpecsResponse struct {
 
 func (x *SetShareSpecsResponse) Reset() {
 	*x = SetShareSpecsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[22]
+	mi := &file_tarn_v1_shares_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1971,7 +2126,7 @@ func (x *SetShareSpecsResponse) String() string {
 func (*SetShareSpecsResponse) ProtoMessage() {}
 
 func (x *SetShareSpecsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[22]
+	mi := &file_tarn_v1_shares_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1984,7 +2139,7 @@ func (x *SetShareSpecsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShareSpecsResponse.ProtoReflect.Descriptor instead.
 func (*SetShareSpecsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetShareSpecsResponse) GetShare() *Share {
@@ -2024,7 +2179,7 @@ type ShareSpecsChange struct {
 
 func (x *ShareSpecsChange) Reset() {
 	*x = ShareSpecsChange{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[23]
+	mi := &file_tarn_v1_shares_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2191,7 @@ func (x *ShareSpecsChange) String() string {
 func (*ShareSpecsChange) ProtoMessage() {}
 
 func (x *ShareSpecsChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[23]
+	mi := &file_tarn_v1_shares_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2204,7 @@ func (x *ShareSpecsChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSpecsChange.ProtoReflect.Descriptor instead.
 func (*ShareSpecsChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ShareSpecsChange) GetShareId() string {
@@ -2120,7 +2275,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[24]
+	mi := &file_tarn_v1_shares_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2132,7 +2287,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[24]
+	mi := &file_tarn_v1_shares_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2145,7 +2300,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SpecChange) GetKey() string {
@@ -2181,7 +2336,7 @@ type UnmetPromise struct {
 
 func (x *UnmetPromise) Reset() {
 	*x = UnmetPromise{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[25]
+	mi := &file_tarn_v1_shares_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2348,7 @@ func (x *UnmetPromise) String() string {
 func (*UnmetPromise) ProtoMessage() {}
 
 func (x *UnmetPromise) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[25]
+	mi := &file_tarn_v1_shares_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2361,7 @@ func (x *UnmetPromise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmetPromise.ProtoReflect.Descriptor instead.
 func (*UnmetPromise) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UnmetPromise) GetReplicaId() string {
@@ -2246,7 +2401,7 @@ type ApplyShareTypePreviewRequest struct {
 
 func (x *ApplyShareTypePreviewRequest) Reset() {
 	*x = ApplyShareTypePreviewRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[26]
+	mi := &file_tarn_v1_shares_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2413,7 @@ func (x *ApplyShareTypePreviewRequest) String() string {
 func (*ApplyShareTypePreviewRequest) ProtoMessage() {}
 
 func (x *ApplyShareTypePreviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[26]
+	mi := &file_tarn_v1_shares_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2426,7 @@ func (x *ApplyShareTypePreviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyShareTypePreviewRequest.ProtoReflect.Descriptor instead.
 func (*ApplyShareTypePreviewRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ApplyShareTypePreviewRequest) GetId() string {
@@ -2322,7 +2477,7 @@ type ApplyShareTypePreviewResponse struct {
 
 func (x *ApplyShareTypePreviewResponse) Reset() {
 	*x = ApplyShareTypePreviewResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[27]
+	mi := &file_tarn_v1_shares_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2334,7 +2489,7 @@ func (x *ApplyShareTypePreviewResponse) String() string {
 func (*ApplyShareTypePreviewResponse) ProtoMessage() {}
 
 func (x *ApplyShareTypePreviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[27]
+	mi := &file_tarn_v1_shares_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2502,7 @@ func (x *ApplyShareTypePreviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyShareTypePreviewResponse.ProtoReflect.Descriptor instead.
 func (*ApplyShareTypePreviewResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ApplyShareTypePreviewResponse) GetChanges() []*ShareSpecsChange {
@@ -2383,7 +2538,7 @@ type DeleteShareRequest struct {
 
 func (x *DeleteShareRequest) Reset() {
 	*x = DeleteShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[28]
+	mi := &file_tarn_v1_shares_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2395,7 +2550,7 @@ func (x *DeleteShareRequest) String() string {
 func (*DeleteShareRequest) ProtoMessage() {}
 
 func (x *DeleteShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[28]
+	mi := &file_tarn_v1_shares_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2563,7 @@ func (x *DeleteShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShareRequest.ProtoReflect.Descriptor instead.
 func (*DeleteShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeleteShareRequest) GetId() string {
@@ -2442,7 +2597,7 @@ type SoftDeleteShareRequest struct {
 
 func (x *SoftDeleteShareRequest) Reset() {
 	*x = SoftDeleteShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[29]
+	mi := &file_tarn_v1_shares_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2609,7 @@ func (x *SoftDeleteShareRequest) String() string {
 func (*SoftDeleteShareRequest) ProtoMessage() {}
 
 func (x *SoftDeleteShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[29]
+	mi := &file_tarn_v1_shares_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2622,7 @@ func (x *SoftDeleteShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SoftDeleteShareRequest.ProtoReflect.Descriptor instead.
 func (*SoftDeleteShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SoftDeleteShareRequest) GetId() string {
@@ -2499,7 +2654,7 @@ type RevertShareRequest struct {
 
 func (x *RevertShareRequest) Reset() {
 	*x = RevertShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[30]
+	mi := &file_tarn_v1_shares_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2666,7 @@ func (x *RevertShareRequest) String() string {
 func (*RevertShareRequest) ProtoMessage() {}
 
 func (x *RevertShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[30]
+	mi := &file_tarn_v1_shares_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2679,7 @@ func (x *RevertShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertShareRequest.ProtoReflect.Descriptor instead.
 func (*RevertShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RevertShareRequest) GetId() string {
@@ -2565,7 +2720,7 @@ type ResizeShareRequest struct {
 
 func (x *ResizeShareRequest) Reset() {
 	*x = ResizeShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[31]
+	mi := &file_tarn_v1_shares_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2732,7 @@ func (x *ResizeShareRequest) String() string {
 func (*ResizeShareRequest) ProtoMessage() {}
 
 func (x *ResizeShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[31]
+	mi := &file_tarn_v1_shares_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2745,7 @@ func (x *ResizeShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeShareRequest.ProtoReflect.Descriptor instead.
 func (*ResizeShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ResizeShareRequest) GetId() string {
@@ -2619,7 +2774,7 @@ type AcknowledgeLossRequest struct {
 
 func (x *AcknowledgeLossRequest) Reset() {
 	*x = AcknowledgeLossRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[32]
+	mi := &file_tarn_v1_shares_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +2786,7 @@ func (x *AcknowledgeLossRequest) String() string {
 func (*AcknowledgeLossRequest) ProtoMessage() {}
 
 func (x *AcknowledgeLossRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[32]
+	mi := &file_tarn_v1_shares_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +2799,7 @@ func (x *AcknowledgeLossRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLossRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLossRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AcknowledgeLossRequest) GetId() string {
@@ -2673,7 +2828,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[33]
+	mi := &file_tarn_v1_shares_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2685,7 +2840,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[33]
+	mi := &file_tarn_v1_shares_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2698,7 +2853,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -2732,7 +2887,7 @@ type UnsetMetadataRequest struct {
 
 func (x *UnsetMetadataRequest) Reset() {
 	*x = UnsetMetadataRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[34]
+	mi := &file_tarn_v1_shares_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2744,7 +2899,7 @@ func (x *UnsetMetadataRequest) String() string {
 func (*UnsetMetadataRequest) ProtoMessage() {}
 
 func (x *UnsetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[34]
+	mi := &file_tarn_v1_shares_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2757,7 +2912,7 @@ func (x *UnsetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*UnsetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UnsetMetadataRequest) GetId() string {
@@ -2784,7 +2939,7 @@ type ResetStatusRequest struct {
 
 func (x *ResetStatusRequest) Reset() {
 	*x = ResetStatusRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[35]
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2796,7 +2951,7 @@ func (x *ResetStatusRequest) String() string {
 func (*ResetStatusRequest) ProtoMessage() {}
 
 func (x *ResetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[35]
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2809,7 +2964,7 @@ func (x *ResetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetStatusRequest.ProtoReflect.Descriptor instead.
 func (*ResetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ResetStatusRequest) GetId() string {
@@ -2836,7 +2991,7 @@ type ResetReplicaStateRequest struct {
 
 func (x *ResetReplicaStateRequest) Reset() {
 	*x = ResetReplicaStateRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2848,7 +3003,7 @@ func (x *ResetReplicaStateRequest) String() string {
 func (*ResetReplicaStateRequest) ProtoMessage() {}
 
 func (x *ResetReplicaStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2861,7 +3016,7 @@ func (x *ResetReplicaStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaStateRequest.ProtoReflect.Descriptor instead.
 func (*ResetReplicaStateRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ResetReplicaStateRequest) GetId() string {
@@ -2887,7 +3042,7 @@ type ListExportLocationsResponse struct {
 
 func (x *ListExportLocationsResponse) Reset() {
 	*x = ListExportLocationsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +3054,7 @@ func (x *ListExportLocationsResponse) String() string {
 func (*ListExportLocationsResponse) ProtoMessage() {}
 
 func (x *ListExportLocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +3067,7 @@ func (x *ListExportLocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExportLocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListExportLocationsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListExportLocationsResponse) GetExportLocations() []*ExportLocation {
@@ -2941,14 +3096,16 @@ type CreateReplicaRequest struct {
 	Replaces string `protobuf:"bytes,300,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// Full name for the new dataset of a share in place; needs only_host. By default it has the active
 	// replica's name, below its own pool.
-	Dataset       string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Dataset string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// For a replica on an off-site host, which only_host has to name.
+	Offsite       *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateReplicaRequest) Reset() {
 	*x = CreateReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2960,7 +3117,7 @@ func (x *CreateReplicaRequest) String() string {
 func (*CreateReplicaRequest) ProtoMessage() {}
 
 func (x *CreateReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2973,7 +3130,7 @@ func (x *CreateReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CreateReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CreateReplicaRequest) GetId() string {
@@ -3046,6 +3203,129 @@ func (x *CreateReplicaRequest) GetDataset() string {
 	return ""
 }
 
+func (x *CreateReplicaRequest) GetOffsite() *Offsite {
+	if x != nil {
+		return x.Offsite
+	}
+	return nil
+}
+
+type SetReplicaOffsiteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Offsite       *Offsite               `protobuf:"bytes,2,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetReplicaOffsiteRequest) Reset() {
+	*x = SetReplicaOffsiteRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetReplicaOffsiteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetReplicaOffsiteRequest) ProtoMessage() {}
+
+func (x *SetReplicaOffsiteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetReplicaOffsiteRequest.ProtoReflect.Descriptor instead.
+func (*SetReplicaOffsiteRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *SetReplicaOffsiteRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetReplicaOffsiteRequest) GetOffsite() *Offsite {
+	if x != nil {
+		return x.Offsite
+	}
+	return nil
+}
+
+type RecoverReplicaRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The off-site replica.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The host for the share, as HOST or HOST#POOL. The pool defaults to that of the lost active replica, or to the
+	// host's only one.
+	Host string `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	// Return the refusal, or else the off-site replica, and change nothing.
+	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverReplicaRequest) Reset() {
+	*x = RecoverReplicaRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverReplicaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverReplicaRequest) ProtoMessage() {}
+
+func (x *RecoverReplicaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverReplicaRequest.ProtoReflect.Descriptor instead.
+func (*RecoverReplicaRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *RecoverReplicaRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RecoverReplicaRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *RecoverReplicaRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type SetReplicaKeepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3057,7 +3337,7 @@ type SetReplicaKeepRequest struct {
 
 func (x *SetReplicaKeepRequest) Reset() {
 	*x = SetReplicaKeepRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3349,7 @@ func (x *SetReplicaKeepRequest) String() string {
 func (*SetReplicaKeepRequest) ProtoMessage() {}
 
 func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3362,7 @@ func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaKeepRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicaKeepRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetReplicaKeepRequest) GetId() string {
@@ -3111,13 +3391,17 @@ type ListReplicasRequest struct {
 	ReplicaState     ReplicaState `protobuf:"varint,7,opt,name=replica_state,json=replicaState,proto3,enum=tarn.v1.ReplicaState" json:"replica_state,omitempty"`
 	Status           Status       `protobuf:"varint,8,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
 	AvailabilityZone string       `protobuf:"bytes,9,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The replicas of any of these shares, at most 1,000.
+	ShareIds []string `protobuf:"bytes,350,rep,name=share_ids,json=shareIds,proto3" json:"share_ids,omitempty"`
+	// Only copies that are receiving a stream.
+	Receiving     bool `protobuf:"varint,351,opt,name=receiving,proto3" json:"receiving,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3413,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3426,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListReplicasRequest) GetLimit() int32 {
@@ -3208,6 +3492,20 @@ func (x *ListReplicasRequest) GetAvailabilityZone() string {
 	return ""
 }
 
+func (x *ListReplicasRequest) GetShareIds() []string {
+	if x != nil {
+		return x.ShareIds
+	}
+	return nil
+}
+
+func (x *ListReplicasRequest) GetReceiving() bool {
+	if x != nil {
+		return x.Receiving
+	}
+	return false
+}
+
 type ListReplicasResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      []*Replica             `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
@@ -3219,7 +3517,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3529,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3542,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -3292,7 +3590,7 @@ type PromoteReplicaRequest struct {
 
 func (x *PromoteReplicaRequest) Reset() {
 	*x = PromoteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3304,7 +3602,7 @@ func (x *PromoteReplicaRequest) String() string {
 func (*PromoteReplicaRequest) ProtoMessage() {}
 
 func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3317,7 +3615,7 @@ func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PromoteReplicaRequest) GetId() string {
@@ -3381,7 +3679,7 @@ type PromoteReplicaResponse struct {
 
 func (x *PromoteReplicaResponse) Reset() {
 	*x = PromoteReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3393,7 +3691,7 @@ func (x *PromoteReplicaResponse) String() string {
 func (*PromoteReplicaResponse) ProtoMessage() {}
 
 func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3406,7 +3704,7 @@ func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PromoteReplicaResponse) GetReplica() *Replica {
@@ -3447,7 +3745,7 @@ type PromotionPreview struct {
 
 func (x *PromotionPreview) Reset() {
 	*x = PromotionPreview{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3459,7 +3757,7 @@ func (x *PromotionPreview) String() string {
 func (*PromotionPreview) ProtoMessage() {}
 
 func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3472,7 +3770,7 @@ func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionPreview.ProtoReflect.Descriptor instead.
 func (*PromotionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PromotionPreview) GetObstacle() string {
@@ -3515,7 +3813,7 @@ type GetPromotionRequest struct {
 
 func (x *GetPromotionRequest) Reset() {
 	*x = GetPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3825,7 @@ func (x *GetPromotionRequest) String() string {
 func (*GetPromotionRequest) ProtoMessage() {}
 
 func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3838,7 @@ func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPromotionRequest.ProtoReflect.Descriptor instead.
 func (*GetPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetPromotionRequest) GetOpId() string {
@@ -3574,7 +3872,7 @@ type ListPromotionsRequest struct {
 
 func (x *ListPromotionsRequest) Reset() {
 	*x = ListPromotionsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3586,7 +3884,7 @@ func (x *ListPromotionsRequest) String() string {
 func (*ListPromotionsRequest) ProtoMessage() {}
 
 func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3599,7 +3897,7 @@ func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsRequest.ProtoReflect.Descriptor instead.
 func (*ListPromotionsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListPromotionsRequest) GetShareId() string {
@@ -3625,7 +3923,7 @@ type ListPromotionsResponse struct {
 
 func (x *ListPromotionsResponse) Reset() {
 	*x = ListPromotionsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3637,7 +3935,7 @@ func (x *ListPromotionsResponse) String() string {
 func (*ListPromotionsResponse) ProtoMessage() {}
 
 func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3650,7 +3948,7 @@ func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsResponse.ProtoReflect.Descriptor instead.
 func (*ListPromotionsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListPromotionsResponse) GetPromotions() []*Promotion {
@@ -3670,7 +3968,7 @@ type CancelPromotionRequest struct {
 
 func (x *CancelPromotionRequest) Reset() {
 	*x = CancelPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3682,7 +3980,7 @@ func (x *CancelPromotionRequest) String() string {
 func (*CancelPromotionRequest) ProtoMessage() {}
 
 func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3695,7 +3993,7 @@ func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotionRequest.ProtoReflect.Descriptor instead.
 func (*CancelPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CancelPromotionRequest) GetShareId() string {
@@ -3723,7 +4021,7 @@ type DeleteReplicaRequest struct {
 
 func (x *DeleteReplicaRequest) Reset() {
 	*x = DeleteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3735,7 +4033,7 @@ func (x *DeleteReplicaRequest) String() string {
 func (*DeleteReplicaRequest) ProtoMessage() {}
 
 func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3748,7 +4046,7 @@ func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DeleteReplicaRequest) GetId() string {
@@ -3782,7 +4080,7 @@ type UnmanageReplicaRequest struct {
 
 func (x *UnmanageReplicaRequest) Reset() {
 	*x = UnmanageReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3794,7 +4092,7 @@ func (x *UnmanageReplicaRequest) String() string {
 func (*UnmanageReplicaRequest) ProtoMessage() {}
 
 func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3807,7 +4105,7 @@ func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UnmanageReplicaRequest) GetId() string {
@@ -3840,7 +4138,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3852,7 +4150,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3865,7 +4163,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CreateSnapshotRequest) GetId() string {
@@ -3925,7 +4223,7 @@ type ManageSnapshotRequest struct {
 
 func (x *ManageSnapshotRequest) Reset() {
 	*x = ManageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4235,7 @@ func (x *ManageSnapshotRequest) String() string {
 func (*ManageSnapshotRequest) ProtoMessage() {}
 
 func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4248,7 @@ func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*ManageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ManageSnapshotRequest) GetId() string {
@@ -4005,7 +4303,7 @@ type UnmanageSnapshotRequest struct {
 
 func (x *UnmanageSnapshotRequest) Reset() {
 	*x = UnmanageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4315,7 @@ func (x *UnmanageSnapshotRequest) String() string {
 func (*UnmanageSnapshotRequest) ProtoMessage() {}
 
 func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4328,7 @@ func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *UnmanageSnapshotRequest) GetId() string {
@@ -4062,7 +4360,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4074,7 +4372,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4087,7 +4385,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListSnapshotsRequest) GetLimit() int32 {
@@ -4150,7 +4448,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4162,7 +4460,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4175,7 +4473,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -4212,7 +4510,7 @@ type UpdateSnapshotRequest struct {
 
 func (x *UpdateSnapshotRequest) Reset() {
 	*x = UpdateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4224,7 +4522,7 @@ func (x *UpdateSnapshotRequest) String() string {
 func (*UpdateSnapshotRequest) ProtoMessage() {}
 
 func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4535,7 @@ func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UpdateSnapshotRequest) GetId() string {
@@ -4286,7 +4584,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4298,7 +4596,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4311,7 +4609,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteSnapshotRequest) GetId() string {
@@ -4341,7 +4639,7 @@ type ListSnapshotInstancesRequest struct {
 
 func (x *ListSnapshotInstancesRequest) Reset() {
 	*x = ListSnapshotInstancesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4353,7 +4651,7 @@ func (x *ListSnapshotInstancesRequest) String() string {
 func (*ListSnapshotInstancesRequest) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4366,7 +4664,7 @@ func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListSnapshotInstancesRequest) GetLimit() int32 {
@@ -4414,7 +4712,7 @@ type ListSnapshotInstancesResponse struct {
 
 func (x *ListSnapshotInstancesResponse) Reset() {
 	*x = ListSnapshotInstancesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4426,7 +4724,7 @@ func (x *ListSnapshotInstancesResponse) String() string {
 func (*ListSnapshotInstancesResponse) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4439,7 +4737,7 @@ func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListSnapshotInstancesResponse) GetSnapshotInstances() []*SnapshotInstance {
@@ -4475,7 +4773,7 @@ type AllowAccessRequest struct {
 
 func (x *AllowAccessRequest) Reset() {
 	*x = AllowAccessRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4487,7 +4785,7 @@ func (x *AllowAccessRequest) String() string {
 func (*AllowAccessRequest) ProtoMessage() {}
 
 func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4500,7 +4798,7 @@ func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccessRequest.ProtoReflect.Descriptor instead.
 func (*AllowAccessRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AllowAccessRequest) GetId() string {
@@ -4574,7 +4872,7 @@ type CreateLockRequest struct {
 
 func (x *CreateLockRequest) Reset() {
 	*x = CreateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4586,7 +4884,7 @@ func (x *CreateLockRequest) String() string {
 func (*CreateLockRequest) ProtoMessage() {}
 
 func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4599,7 +4897,7 @@ func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
 func (*CreateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CreateLockRequest) GetId() string {
@@ -4651,7 +4949,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4663,7 +4961,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4676,7 +4974,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListLocksRequest) GetLimit() int32 {
@@ -4724,7 +5022,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4736,7 +5034,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4749,7 +5047,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListLocksResponse) GetLocks() []*Lock {
@@ -4778,7 +5076,7 @@ type UpdateLockRequest struct {
 
 func (x *UpdateLockRequest) Reset() {
 	*x = UpdateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4790,7 +5088,7 @@ func (x *UpdateLockRequest) String() string {
 func (*UpdateLockRequest) ProtoMessage() {}
 
 func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4803,7 +5101,7 @@ func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
 func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *UpdateLockRequest) GetId() string {
@@ -4837,7 +5135,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +5147,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +5160,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -4888,7 +5186,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4900,7 +5198,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4913,7 +5211,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -4935,7 +5233,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4947,7 +5245,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4960,7 +5258,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -4997,7 +5295,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5009,7 +5307,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5022,7 +5320,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -5058,7 +5356,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5070,7 +5368,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5083,7 +5381,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -5130,7 +5428,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5142,7 +5440,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5155,7 +5453,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -5224,7 +5522,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5236,7 +5534,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5249,7 +5547,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -5282,7 +5580,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5294,7 +5592,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5307,7 +5605,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -5353,7 +5651,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5365,7 +5663,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5378,7 +5676,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -5429,7 +5727,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5441,7 +5739,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5454,7 +5752,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -5591,7 +5889,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5603,7 +5901,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5616,7 +5914,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -5653,7 +5951,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5665,7 +5963,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5678,7 +5976,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -5720,7 +6018,7 @@ type ReplicaRetention struct {
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +6030,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +6043,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -5810,7 +6108,7 @@ type GetShareHistoryRequest struct {
 
 func (x *GetShareHistoryRequest) Reset() {
 	*x = GetShareHistoryRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5822,7 +6120,7 @@ func (x *GetShareHistoryRequest) String() string {
 func (*GetShareHistoryRequest) ProtoMessage() {}
 
 func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5835,7 +6133,7 @@ func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetShareHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GetShareHistoryRequest) GetId() string {
@@ -5865,14 +6163,16 @@ type ShareHistory struct {
 	// Oldest first.
 	States []*HistoryState `protobuf:"bytes,2,rep,name=states,proto3" json:"states,omitempty"`
 	// The replicas that were asked, the active one first.
-	Replicas      []*HistorySource `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Replicas []*HistorySource `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// The orders about the share that wait on off-site hosts.
+	HeldOrders    []*HeldOrder `protobuf:"bytes,340,rep,name=held_orders,json=heldOrders,proto3" json:"held_orders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShareHistory) Reset() {
 	*x = ShareHistory{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5884,7 +6184,7 @@ func (x *ShareHistory) String() string {
 func (*ShareHistory) ProtoMessage() {}
 
 func (x *ShareHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5897,7 +6197,7 @@ func (x *ShareHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareHistory.ProtoReflect.Descriptor instead.
 func (*ShareHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ShareHistory) GetShareId() string {
@@ -5921,6 +6221,13 @@ func (x *ShareHistory) GetReplicas() []*HistorySource {
 	return nil
 }
 
+func (x *ShareHistory) GetHeldOrders() []*HeldOrder {
+	if x != nil {
+		return x.HeldOrders
+	}
+	return nil
+}
+
 type HistorySource struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
@@ -5937,7 +6244,7 @@ type HistorySource struct {
 
 func (x *HistorySource) Reset() {
 	*x = HistorySource{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5949,7 +6256,7 @@ func (x *HistorySource) String() string {
 func (*HistorySource) ProtoMessage() {}
 
 func (x *HistorySource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5962,7 +6269,7 @@ func (x *HistorySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySource.ProtoReflect.Descriptor instead.
 func (*HistorySource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *HistorySource) GetReplicaId() string {
@@ -6013,7 +6320,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6025,7 +6332,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6038,7 +6345,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -6080,7 +6387,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6092,7 +6399,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6105,7 +6412,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -6133,7 +6440,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6145,7 +6452,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6158,7 +6465,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -6186,7 +6493,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6198,7 +6505,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6211,7 +6518,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -6238,7 +6545,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6250,7 +6557,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6263,7 +6570,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -6285,7 +6592,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6297,7 +6604,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6310,7 +6617,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -6340,7 +6647,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6352,7 +6659,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6365,7 +6672,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -6401,7 +6708,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6413,7 +6720,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6426,7 +6733,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -6613,7 +6920,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\apreview\x18\x03 \x01(\v2\x16.tarn.v1.ManagePreviewR\apreview\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\x87\x05\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +
 	"\x11ListSharesRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
@@ -6634,14 +6941,23 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fis_soft_deleted\x18\x0e \x01(\bR\risSoftDeleted\x12\x1f\n" +
 	"\vwith_public\x18\x0f \x01(\bR\n" +
 	"withPublic\x12\x1a\n" +
-	"\bgroup_id\x18\xca\x02 \x01(\tR\agroupId\x1a;\n" +
+	"\bgroup_id\x18\xca\x02 \x01(\tR\agroupId\x12\x11\n" +
+	"\x03ids\x18\xde\x02 \x03(\tR\x03ids\x12\x17\n" +
+	"\x06search\x18\xdf\x02 \x01(\tR\x06search\x12\x17\n" +
+	"\x06offset\x18\xe0\x02 \x01(\x05R\x06offset\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"z\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb4\x01\n" +
 	"\x12ListSharesResponse\x12&\n" +
 	"\x06shares\x18\x01 \x03(\v2\x0e.tarn.v1.ShareR\x06shares\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\x05R\x05total\"\xc9\x01\n" +
+	"\x05total\x18\x03 \x01(\x05R\x05total\x128\n" +
+	"\n" +
+	"conditions\x18\xde\x02 \x03(\v2\x17.tarn.v1.ConditionCountR\n" +
+	"conditions\"Z\n" +
+	"\x0eConditionCount\x120\n" +
+	"\tcondition\x18\x01 \x01(\x0e2\x12.tarn.v1.ConditionR\tcondition\x12\x16\n" +
+	"\x06shares\x18\x02 \x01(\x05R\x06shares\"\xc9\x01\n" +
 	"\x12UpdateShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x17\n" +
@@ -6740,7 +7056,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\"a\n" +
 	"\x1bListExportLocationsResponse\x12B\n" +
-	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xa1\x03\n" +
+	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xce\x03\n" +
 	"\x14CreateReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12+\n" +
@@ -6752,13 +7068,21 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\n" +
 	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x12\x1b\n" +
 	"\breplaces\x18\xac\x02 \x01(\tR\breplaces\x12\x19\n" +
-	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x1a;\n" +
+	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12+\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"V\n" +
+	"\x18SetReplicaOffsiteRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
+	"\aoffsite\x18\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"T\n" +
+	"\x15RecoverReplicaRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\";\n" +
 	"\x15SetReplicaKeepRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04keep\x18\x02 \x01(\tR\x04keep\"\xe6\x02\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\"\xa3\x03\n" +
 	"\x13ListReplicasRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
@@ -6769,7 +7093,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04host\x18\x06 \x01(\tR\x04host\x12:\n" +
 	"\rreplica_state\x18\a \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12'\n" +
 	"\x06status\x18\b \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12+\n" +
-	"\x11availability_zone\x18\t \x01(\tR\x10availabilityZone\"\x82\x01\n" +
+	"\x11availability_zone\x18\t \x01(\tR\x10availabilityZone\x12\x1c\n" +
+	"\tshare_ids\x18\xde\x02 \x03(\tR\bshareIds\x12\x1d\n" +
+	"\treceiving\x18\xdf\x02 \x01(\bR\treceiving\"\x82\x01\n" +
 	"\x14ListReplicasResponse\x12,\n" +
 	"\breplicas\x18\x01 \x03(\v2\x10.tarn.v1.ReplicaR\breplicas\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
@@ -6989,11 +7315,13 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x16GetShareHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x124\n" +
-	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\x8c\x01\n" +
+	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\xc2\x01\n" +
 	"\fShareHistory\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12-\n" +
 	"\x06states\x18\x02 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x122\n" +
-	"\breplicas\x18\x03 \x03(\v2\x16.tarn.v1.HistorySourceR\breplicas\"\x9f\x01\n" +
+	"\breplicas\x18\x03 \x03(\v2\x16.tarn.v1.HistorySourceR\breplicas\x124\n" +
+	"\vheld_orders\x18\xd4\x02 \x03(\v2\x12.tarn.v1.HeldOrderR\n" +
+	"heldOrders\"\x9f\x01\n" +
 	"\rHistorySource\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -7034,7 +7362,15 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x15\n" +
-	"\x11CONSISTENCY_STALE\x10\x022\xcc\x06\n" +
+	"\x11CONSISTENCY_STALE\x10\x02*\xab\x01\n" +
+	"\tCondition\x12\x19\n" +
+	"\x15CONDITION_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eCONDITION_GOOD\x10\x01\x12\x15\n" +
+	"\x11CONDITION_NEUTRAL\x10\x02\x12\x12\n" +
+	"\x0eCONDITION_BUSY\x10\x03\x12\x15\n" +
+	"\x11CONDITION_UNKNOWN\x10\x04\x12\x15\n" +
+	"\x11CONDITION_WARNING\x10\x05\x12\x16\n" +
+	"\x12CONDITION_CRITICAL\x10\x062\xcc\x06\n" +
 	"\x10ShareTypeService\x12F\n" +
 	"\x0fCreateShareType\x12\x1f.tarn.v1.CreateShareTypeRequest\x1a\x12.tarn.v1.ShareType\x127\n" +
 	"\fGetShareType\x12\x13.tarn.v1.GetRequest\x1a\x12.tarn.v1.ShareType\x12Q\n" +
@@ -7070,7 +7406,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xe1\x0e\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xef\x0f\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -7089,7 +7425,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fUnmanageReplica\x12\x1f.tarn.v1.UnmanageReplicaRequest\x1a\x10.tarn.v1.Replica\x12C\n" +
 	"\x12SetReplicaMetadata\x12\x1b.tarn.v1.SetMetadataRequest\x1a\x10.tarn.v1.Replica\x12G\n" +
 	"\x14UnsetReplicaMetadata\x12\x1d.tarn.v1.UnsetMetadataRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
-	"\x0eSetReplicaKeep\x12\x1e.tarn.v1.SetReplicaKeepRequest\x1a\x10.tarn.v1.Replica\x12W\n" +
+	"\x0eSetReplicaKeep\x12\x1e.tarn.v1.SetReplicaKeepRequest\x1a\x10.tarn.v1.Replica\x12H\n" +
+	"\x11SetReplicaOffsite\x12!.tarn.v1.SetReplicaOffsiteRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
+	"\x0eRecoverReplica\x12\x1e.tarn.v1.RecoverReplicaRequest\x1a\x10.tarn.v1.Replica\x12W\n" +
 	"\x1aListReplicaExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12`\n" +
 	"\x13ListDivergentCopies\x12#.tarn.v1.ListDivergentCopiesRequest\x1a$.tarn.v1.ListDivergentCopiesResponse\x12N\n" +
 	"\x10GetDivergentCopy\x12 .tarn.v1.GetDivergentCopyRequest\x1a\x18.tarn.v1.DivergentDetail\x12P\n" +
@@ -7150,420 +7488,435 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_shares_proto_rawDescData
 }
 
-var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
+var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
-	(*Empty)(nil),                         // 1: tarn.v1.Empty
-	(*GetRequest)(nil),                    // 2: tarn.v1.GetRequest
-	(*CreateShareTypeRequest)(nil),        // 3: tarn.v1.CreateShareTypeRequest
-	(*ListShareTypesRequest)(nil),         // 4: tarn.v1.ListShareTypesRequest
-	(*ListShareTypesResponse)(nil),        // 5: tarn.v1.ListShareTypesResponse
-	(*UpdateShareTypeRequest)(nil),        // 6: tarn.v1.UpdateShareTypeRequest
-	(*SetExtraSpecsRequest)(nil),          // 7: tarn.v1.SetExtraSpecsRequest
-	(*UnsetExtraSpecsRequest)(nil),        // 8: tarn.v1.UnsetExtraSpecsRequest
-	(*ProjectAccessRequest)(nil),          // 9: tarn.v1.ProjectAccessRequest
-	(*CreateShareRequest)(nil),            // 10: tarn.v1.CreateShareRequest
-	(*ManageShareRequest)(nil),            // 11: tarn.v1.ManageShareRequest
-	(*ManageSharePreviewRequest)(nil),     // 12: tarn.v1.ManageSharePreviewRequest
-	(*ManageReplicaPreviewRequest)(nil),   // 13: tarn.v1.ManageReplicaPreviewRequest
-	(*ManagePreview)(nil),                 // 14: tarn.v1.ManagePreview
-	(*ReplicateDatasetRequest)(nil),       // 15: tarn.v1.ReplicateDatasetRequest
-	(*ReplicateDatasetResponse)(nil),      // 16: tarn.v1.ReplicateDatasetResponse
-	(*ReplicatePlan)(nil),                 // 17: tarn.v1.ReplicatePlan
-	(*UnmanageShareRequest)(nil),          // 18: tarn.v1.UnmanageShareRequest
-	(*ListSharesRequest)(nil),             // 19: tarn.v1.ListSharesRequest
-	(*ListSharesResponse)(nil),            // 20: tarn.v1.ListSharesResponse
-	(*UpdateShareRequest)(nil),            // 21: tarn.v1.UpdateShareRequest
-	(*SetShareSpecsRequest)(nil),          // 22: tarn.v1.SetShareSpecsRequest
-	(*SetShareSpecsResponse)(nil),         // 23: tarn.v1.SetShareSpecsResponse
-	(*ShareSpecsChange)(nil),              // 24: tarn.v1.ShareSpecsChange
-	(*SpecChange)(nil),                    // 25: tarn.v1.SpecChange
-	(*UnmetPromise)(nil),                  // 26: tarn.v1.UnmetPromise
-	(*ApplyShareTypePreviewRequest)(nil),  // 27: tarn.v1.ApplyShareTypePreviewRequest
-	(*ApplyShareTypePreviewResponse)(nil), // 28: tarn.v1.ApplyShareTypePreviewResponse
-	(*DeleteShareRequest)(nil),            // 29: tarn.v1.DeleteShareRequest
-	(*SoftDeleteShareRequest)(nil),        // 30: tarn.v1.SoftDeleteShareRequest
-	(*RevertShareRequest)(nil),            // 31: tarn.v1.RevertShareRequest
-	(*ResizeShareRequest)(nil),            // 32: tarn.v1.ResizeShareRequest
-	(*AcknowledgeLossRequest)(nil),        // 33: tarn.v1.AcknowledgeLossRequest
-	(*SetMetadataRequest)(nil),            // 34: tarn.v1.SetMetadataRequest
-	(*UnsetMetadataRequest)(nil),          // 35: tarn.v1.UnsetMetadataRequest
-	(*ResetStatusRequest)(nil),            // 36: tarn.v1.ResetStatusRequest
-	(*ResetReplicaStateRequest)(nil),      // 37: tarn.v1.ResetReplicaStateRequest
-	(*ListExportLocationsResponse)(nil),   // 38: tarn.v1.ListExportLocationsResponse
-	(*CreateReplicaRequest)(nil),          // 39: tarn.v1.CreateReplicaRequest
-	(*SetReplicaKeepRequest)(nil),         // 40: tarn.v1.SetReplicaKeepRequest
-	(*ListReplicasRequest)(nil),           // 41: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 42: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 43: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 44: tarn.v1.PromoteReplicaResponse
-	(*PromotionPreview)(nil),              // 45: tarn.v1.PromotionPreview
-	(*GetPromotionRequest)(nil),           // 46: tarn.v1.GetPromotionRequest
-	(*ListPromotionsRequest)(nil),         // 47: tarn.v1.ListPromotionsRequest
-	(*ListPromotionsResponse)(nil),        // 48: tarn.v1.ListPromotionsResponse
-	(*CancelPromotionRequest)(nil),        // 49: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 50: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 51: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 52: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 53: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 54: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 55: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 56: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 57: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 58: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 59: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 60: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 61: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 62: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 63: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 64: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 65: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 66: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 67: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 68: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 69: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 70: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 71: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 72: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 73: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 74: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 75: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 76: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 77: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 78: tarn.v1.ReplicaRetention
-	(*GetShareHistoryRequest)(nil),        // 79: tarn.v1.GetShareHistoryRequest
-	(*ShareHistory)(nil),                  // 80: tarn.v1.ShareHistory
-	(*HistorySource)(nil),                 // 81: tarn.v1.HistorySource
-	(*ListDivergentCopiesRequest)(nil),    // 82: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 83: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 84: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 85: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 86: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 87: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 88: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 89: tarn.v1.PurgeDivergentCopyRequest
-	nil,                                   // 90: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 91: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 92: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 93: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 94: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 95: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 96: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 97: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 98: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 99: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 100: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 101: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 102: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 103: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 104: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 105: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 106: tarn.v1.Tree
-	(*durationpb.Duration)(nil),           // 107: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 108: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 109: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 110: tarn.v1.Share
-	(*AccessRule)(nil),                    // 111: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 112: tarn.v1.Replica
-	(Status)(0),                           // 113: tarn.v1.Status
-	(*FieldViolation)(nil),                // 114: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 115: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 116: tarn.v1.ExportLocation
-	(*Consent)(nil),                       // 117: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 118: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 119: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 120: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 121: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 122: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 123: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 124: tarn.v1.LockAction
-	(*Lock)(nil),                          // 125: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 126: tarn.v1.UserMessage
-	(*Host)(nil),                          // 127: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 128: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 129: tarn.v1.HistoryState
-	(*DivergentCopy)(nil),                 // 130: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 131: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 132: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 133: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 134: tarn.v1.DivergentDetail
+	(Condition)(0),                        // 1: tarn.v1.Condition
+	(*Empty)(nil),                         // 2: tarn.v1.Empty
+	(*GetRequest)(nil),                    // 3: tarn.v1.GetRequest
+	(*CreateShareTypeRequest)(nil),        // 4: tarn.v1.CreateShareTypeRequest
+	(*ListShareTypesRequest)(nil),         // 5: tarn.v1.ListShareTypesRequest
+	(*ListShareTypesResponse)(nil),        // 6: tarn.v1.ListShareTypesResponse
+	(*UpdateShareTypeRequest)(nil),        // 7: tarn.v1.UpdateShareTypeRequest
+	(*SetExtraSpecsRequest)(nil),          // 8: tarn.v1.SetExtraSpecsRequest
+	(*UnsetExtraSpecsRequest)(nil),        // 9: tarn.v1.UnsetExtraSpecsRequest
+	(*ProjectAccessRequest)(nil),          // 10: tarn.v1.ProjectAccessRequest
+	(*CreateShareRequest)(nil),            // 11: tarn.v1.CreateShareRequest
+	(*ManageShareRequest)(nil),            // 12: tarn.v1.ManageShareRequest
+	(*ManageSharePreviewRequest)(nil),     // 13: tarn.v1.ManageSharePreviewRequest
+	(*ManageReplicaPreviewRequest)(nil),   // 14: tarn.v1.ManageReplicaPreviewRequest
+	(*ManagePreview)(nil),                 // 15: tarn.v1.ManagePreview
+	(*ReplicateDatasetRequest)(nil),       // 16: tarn.v1.ReplicateDatasetRequest
+	(*ReplicateDatasetResponse)(nil),      // 17: tarn.v1.ReplicateDatasetResponse
+	(*ReplicatePlan)(nil),                 // 18: tarn.v1.ReplicatePlan
+	(*UnmanageShareRequest)(nil),          // 19: tarn.v1.UnmanageShareRequest
+	(*ListSharesRequest)(nil),             // 20: tarn.v1.ListSharesRequest
+	(*ListSharesResponse)(nil),            // 21: tarn.v1.ListSharesResponse
+	(*ConditionCount)(nil),                // 22: tarn.v1.ConditionCount
+	(*UpdateShareRequest)(nil),            // 23: tarn.v1.UpdateShareRequest
+	(*SetShareSpecsRequest)(nil),          // 24: tarn.v1.SetShareSpecsRequest
+	(*SetShareSpecsResponse)(nil),         // 25: tarn.v1.SetShareSpecsResponse
+	(*ShareSpecsChange)(nil),              // 26: tarn.v1.ShareSpecsChange
+	(*SpecChange)(nil),                    // 27: tarn.v1.SpecChange
+	(*UnmetPromise)(nil),                  // 28: tarn.v1.UnmetPromise
+	(*ApplyShareTypePreviewRequest)(nil),  // 29: tarn.v1.ApplyShareTypePreviewRequest
+	(*ApplyShareTypePreviewResponse)(nil), // 30: tarn.v1.ApplyShareTypePreviewResponse
+	(*DeleteShareRequest)(nil),            // 31: tarn.v1.DeleteShareRequest
+	(*SoftDeleteShareRequest)(nil),        // 32: tarn.v1.SoftDeleteShareRequest
+	(*RevertShareRequest)(nil),            // 33: tarn.v1.RevertShareRequest
+	(*ResizeShareRequest)(nil),            // 34: tarn.v1.ResizeShareRequest
+	(*AcknowledgeLossRequest)(nil),        // 35: tarn.v1.AcknowledgeLossRequest
+	(*SetMetadataRequest)(nil),            // 36: tarn.v1.SetMetadataRequest
+	(*UnsetMetadataRequest)(nil),          // 37: tarn.v1.UnsetMetadataRequest
+	(*ResetStatusRequest)(nil),            // 38: tarn.v1.ResetStatusRequest
+	(*ResetReplicaStateRequest)(nil),      // 39: tarn.v1.ResetReplicaStateRequest
+	(*ListExportLocationsResponse)(nil),   // 40: tarn.v1.ListExportLocationsResponse
+	(*CreateReplicaRequest)(nil),          // 41: tarn.v1.CreateReplicaRequest
+	(*SetReplicaOffsiteRequest)(nil),      // 42: tarn.v1.SetReplicaOffsiteRequest
+	(*RecoverReplicaRequest)(nil),         // 43: tarn.v1.RecoverReplicaRequest
+	(*SetReplicaKeepRequest)(nil),         // 44: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 45: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 46: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 47: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 48: tarn.v1.PromoteReplicaResponse
+	(*PromotionPreview)(nil),              // 49: tarn.v1.PromotionPreview
+	(*GetPromotionRequest)(nil),           // 50: tarn.v1.GetPromotionRequest
+	(*ListPromotionsRequest)(nil),         // 51: tarn.v1.ListPromotionsRequest
+	(*ListPromotionsResponse)(nil),        // 52: tarn.v1.ListPromotionsResponse
+	(*CancelPromotionRequest)(nil),        // 53: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 54: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 55: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 56: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 57: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 58: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 59: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 60: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 61: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 62: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 63: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 64: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 65: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 66: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 67: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 68: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 69: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 70: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 71: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 72: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 73: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 74: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 75: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 76: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 77: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 78: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 79: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 80: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 81: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 82: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 83: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 84: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 85: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 86: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 87: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 88: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 89: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 90: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 91: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 92: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 93: tarn.v1.PurgeDivergentCopyRequest
+	nil,                                   // 94: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 95: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 96: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 97: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 98: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 99: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 100: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 101: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 102: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 103: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 104: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 105: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 106: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 107: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 108: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 109: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 110: tarn.v1.Tree
+	(*durationpb.Duration)(nil),           // 111: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 112: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 113: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 114: tarn.v1.Share
+	(*AccessRule)(nil),                    // 115: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 116: tarn.v1.Replica
+	(Status)(0),                           // 117: tarn.v1.Status
+	(*FieldViolation)(nil),                // 118: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 119: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 120: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 121: tarn.v1.Offsite
+	(*Consent)(nil),                       // 122: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 123: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 124: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 125: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 126: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 127: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 128: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 129: tarn.v1.LockAction
+	(*Lock)(nil),                          // 130: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 131: tarn.v1.UserMessage
+	(*Host)(nil),                          // 132: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 133: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 134: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 135: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 136: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 137: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 138: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 139: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 140: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	90,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	94,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	104, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	91,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	92,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	93,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	105, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	94,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	106, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	11,  // 10: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	107, // 11: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	95,  // 12: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	107, // 13: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	108, // 14: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	109, // 15: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	108, // 16: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	107, // 17: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	15,  // 18: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	17,  // 19: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	110, // 20: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	111, // 21: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	112, // 22: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	14,  // 23: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	108, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	95,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	96,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	97,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	109, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	98,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	110, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	12,  // 10: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
+	111, // 11: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	99,  // 12: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	111, // 13: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	112, // 14: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	113, // 15: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	112, // 16: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	111, // 17: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	16,  // 18: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	18,  // 19: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	114, // 20: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	115, // 21: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	116, // 22: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	15,  // 23: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	0,   // 24: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	113, // 25: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	96,  // 26: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	110, // 27: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	97,  // 28: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	110, // 29: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	24,  // 30: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	25,  // 31: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	114, // 32: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	26,  // 33: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 34: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	24,  // 35: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	105, // 36: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	98,  // 37: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	113, // 38: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	115, // 39: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	116, // 40: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	99,  // 41: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	0,   // 42: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	115, // 43: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	113, // 44: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	112, // 45: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	117, // 46: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	107, // 47: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	112, // 48: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	118, // 49: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	117, // 50: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 51: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 52: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	119, // 53: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	100, // 54: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	105, // 55: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	101, // 56: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 57: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	113, // 58: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	120, // 59: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	121, // 60: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 61: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	122, // 62: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	123, // 63: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	102, // 64: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	124, // 65: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	124, // 66: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 67: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	125, // 68: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	124, // 69: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 70: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	111, // 71: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	123, // 72: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	121, // 73: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	103, // 74: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 75: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	126, // 76: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	107, // 77: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	75,  // 78: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	105, // 79: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	110, // 80: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	112, // 81: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	120, // 82: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	126, // 83: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	127, // 84: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	107, // 85: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	78,  // 86: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	115, // 87: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	128, // 88: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	105, // 89: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	107, // 90: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	129, // 91: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	81,  // 92: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	0,   // 93: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	130, // 94: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 95: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	131, // 96: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	107, // 97: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	132, // 98: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	3,   // 99: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	2,   // 100: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	4,   // 101: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	6,   // 102: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	2,   // 103: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	7,   // 104: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	8,   // 105: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	9,   // 106: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	9,   // 107: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	27,  // 108: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	27,  // 109: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	10,  // 110: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	2,   // 111: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	19,  // 112: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	21,  // 113: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	22,  // 114: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	29,  // 115: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	30,  // 116: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	2,   // 117: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	31,  // 118: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	32,  // 119: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	32,  // 120: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	34,  // 121: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	35,  // 122: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	11,  // 123: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	12,  // 124: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	15,  // 125: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	18,  // 126: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	36,  // 127: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	33,  // 128: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	2,   // 129: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	76,  // 130: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	79,  // 131: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	39,  // 132: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	2,   // 133: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	41,  // 134: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	43,  // 135: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	2,   // 136: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	46,  // 137: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	47,  // 138: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	49,  // 139: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	2,   // 140: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	36,  // 141: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	37,  // 142: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	50,  // 143: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	13,  // 144: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	51,  // 145: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	34,  // 146: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	35,  // 147: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	40,  // 148: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	2,   // 149: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	82,  // 150: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	88,  // 151: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	89,  // 152: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	84,  // 153: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	86,  // 154: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	86,  // 155: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	87,  // 156: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	52,  // 157: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	2,   // 158: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	55,  // 159: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	57,  // 160: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	58,  // 161: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	53,  // 162: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	54,  // 163: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	36,  // 164: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	2,   // 165: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	59,  // 166: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	61,  // 167: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	2,   // 168: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	66,  // 169: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	68,  // 170: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	2,   // 171: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	62,  // 172: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	2,   // 173: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	63,  // 174: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	65,  // 175: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	2,   // 176: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	69,  // 177: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	133, // 178: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	69,  // 179: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	2,   // 180: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	71,  // 181: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	2,   // 182: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	73,  // 183: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	104, // 184: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	104, // 185: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	5,   // 186: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	104, // 187: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	1,   // 188: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	104, // 189: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	104, // 190: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	104, // 191: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	104, // 192: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	28,  // 193: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	28,  // 194: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	110, // 195: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	110, // 196: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	20,  // 197: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	110, // 198: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	23,  // 199: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	1,   // 200: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	110, // 201: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	110, // 202: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	110, // 203: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	110, // 204: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	110, // 205: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	110, // 206: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	110, // 207: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	110, // 208: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	14,  // 209: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	16,  // 210: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	110, // 211: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	110, // 212: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	110, // 213: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	38,  // 214: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	77,  // 215: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	80,  // 216: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	112, // 217: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	112, // 218: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	42,  // 219: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	44,  // 220: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	45,  // 221: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	119, // 222: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	48,  // 223: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	112, // 224: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	112, // 225: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	112, // 226: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	112, // 227: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	1,   // 228: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	14,  // 229: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	112, // 230: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	112, // 231: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	112, // 232: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	112, // 233: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	38,  // 234: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	83,  // 235: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	134, // 236: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	130, // 237: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	85,  // 238: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	112, // 239: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	110, // 240: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	131, // 241: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	120, // 242: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	120, // 243: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	56,  // 244: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	120, // 245: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	1,   // 246: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	120, // 247: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	120, // 248: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	120, // 249: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	122, // 250: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	60,  // 251: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	111, // 252: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	111, // 253: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	67,  // 254: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	111, // 255: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	1,   // 256: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	125, // 257: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	125, // 258: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	64,  // 259: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	125, // 260: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	1,   // 261: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	70,  // 262: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	70,  // 263: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	1,   // 264: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	126, // 265: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	72,  // 266: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	1,   // 267: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	74,  // 268: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	184, // [184:269] is the sub-list for method output_type
-	99,  // [99:184] is the sub-list for method input_type
-	99,  // [99:99] is the sub-list for extension type_name
-	99,  // [99:99] is the sub-list for extension extendee
-	0,   // [0:99] is the sub-list for field type_name
+	117, // 25: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	100, // 26: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	114, // 27: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	22,  // 28: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 29: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	101, // 30: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	114, // 31: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	26,  // 32: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	27,  // 33: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	118, // 34: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	28,  // 35: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 36: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	26,  // 37: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	109, // 38: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	102, // 39: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	117, // 40: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	119, // 41: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	120, // 42: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	103, // 43: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	121, // 44: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	121, // 45: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	0,   // 46: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	119, // 47: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	117, // 48: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	116, // 49: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	122, // 50: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	111, // 51: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	116, // 52: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	123, // 53: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	122, // 54: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 55: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 56: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	124, // 57: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	104, // 58: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	109, // 59: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	105, // 60: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 61: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	117, // 62: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	125, // 63: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	126, // 64: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 65: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	127, // 66: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	128, // 67: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	106, // 68: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	129, // 69: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	129, // 70: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 71: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	130, // 72: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	129, // 73: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 74: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	115, // 75: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	128, // 76: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	126, // 77: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	107, // 78: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 79: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	131, // 80: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	111, // 81: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	79,  // 82: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	109, // 83: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	114, // 84: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	116, // 85: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	125, // 86: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	131, // 87: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	132, // 88: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	111, // 89: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	82,  // 90: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	119, // 91: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	133, // 92: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	109, // 93: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	111, // 94: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	134, // 95: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	85,  // 96: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	135, // 97: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 98: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	136, // 99: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 100: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	137, // 101: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	111, // 102: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	138, // 103: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	4,   // 104: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	3,   // 105: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	5,   // 106: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	7,   // 107: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	3,   // 108: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	8,   // 109: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	9,   // 110: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	10,  // 111: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	10,  // 112: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	29,  // 113: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	29,  // 114: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	11,  // 115: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	3,   // 116: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	20,  // 117: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	23,  // 118: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	24,  // 119: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	31,  // 120: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	32,  // 121: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	3,   // 122: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	33,  // 123: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	34,  // 124: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	34,  // 125: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	36,  // 126: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	37,  // 127: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	12,  // 128: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	13,  // 129: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	16,  // 130: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	19,  // 131: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	38,  // 132: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	35,  // 133: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	3,   // 134: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	80,  // 135: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	83,  // 136: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	41,  // 137: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	3,   // 138: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	45,  // 139: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	47,  // 140: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	3,   // 141: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	50,  // 142: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	51,  // 143: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	53,  // 144: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	3,   // 145: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	38,  // 146: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	39,  // 147: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	54,  // 148: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	14,  // 149: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	55,  // 150: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	36,  // 151: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	37,  // 152: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	44,  // 153: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	42,  // 154: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	43,  // 155: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	3,   // 156: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	86,  // 157: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	92,  // 158: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	93,  // 159: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	88,  // 160: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	90,  // 161: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	90,  // 162: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	91,  // 163: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	56,  // 164: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	3,   // 165: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	59,  // 166: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	61,  // 167: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	62,  // 168: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	57,  // 169: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	58,  // 170: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	38,  // 171: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	3,   // 172: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	63,  // 173: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	65,  // 174: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	3,   // 175: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	70,  // 176: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	72,  // 177: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	3,   // 178: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	66,  // 179: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	3,   // 180: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	67,  // 181: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	69,  // 182: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	3,   // 183: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	73,  // 184: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	139, // 185: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	73,  // 186: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	3,   // 187: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	75,  // 188: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	3,   // 189: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	77,  // 190: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	108, // 191: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	108, // 192: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	6,   // 193: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	108, // 194: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	2,   // 195: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	108, // 196: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	108, // 197: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	108, // 198: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	108, // 199: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	30,  // 200: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	30,  // 201: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	114, // 202: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	114, // 203: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	21,  // 204: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	114, // 205: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	25,  // 206: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	2,   // 207: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	114, // 208: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	114, // 209: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	114, // 210: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	114, // 211: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	114, // 212: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	114, // 213: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	114, // 214: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	114, // 215: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	15,  // 216: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	17,  // 217: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	114, // 218: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	114, // 219: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	114, // 220: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	40,  // 221: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	81,  // 222: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	84,  // 223: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	116, // 224: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	116, // 225: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	46,  // 226: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	48,  // 227: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	49,  // 228: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	124, // 229: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	52,  // 230: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	116, // 231: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	116, // 232: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	116, // 233: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	116, // 234: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	2,   // 235: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	15,  // 236: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	116, // 237: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	116, // 238: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	116, // 239: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	116, // 240: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	116, // 241: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	116, // 242: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	40,  // 243: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	87,  // 244: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	140, // 245: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	136, // 246: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	89,  // 247: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	116, // 248: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	114, // 249: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	137, // 250: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	125, // 251: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	125, // 252: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	60,  // 253: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	125, // 254: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	2,   // 255: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	125, // 256: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	125, // 257: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	125, // 258: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	127, // 259: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	64,  // 260: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	115, // 261: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	115, // 262: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	71,  // 263: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	115, // 264: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	2,   // 265: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	130, // 266: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	130, // 267: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	68,  // 268: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	130, // 269: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	2,   // 270: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	74,  // 271: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	74,  // 272: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	2,   // 273: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	131, // 274: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	76,  // 275: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	2,   // 276: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	78,  // 277: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	191, // [191:278] is the sub-list for method output_type
+	104, // [104:191] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -7574,24 +7927,24 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_types_proto_init()
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[20].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[56].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[64].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[74].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[21].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[59].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[67].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[77].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[75].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[78].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   103,
+			NumEnums:      2,
+			NumMessages:   106,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

@@ -1013,6 +1013,8 @@ const (
 	RetentionReason_RETENTION_REASON_STUCK RetentionReason = 11
 	// A copy's policy keeps it, and the copy has not received it yet; detail is the replica.
 	RetentionReason_RETENTION_REASON_AWAITED RetentionReason = 12
+	// The hold time of an off-site host has not passed since the next snapshot arrived.
+	RetentionReason_RETENTION_REASON_HOLD_TIME RetentionReason = 13
 )
 
 // Enum value maps for RetentionReason.
@@ -1031,6 +1033,7 @@ var (
 		10: "RETENTION_REASON_DIVERGENT",
 		11: "RETENTION_REASON_STUCK",
 		12: "RETENTION_REASON_AWAITED",
+		13: "RETENTION_REASON_HOLD_TIME",
 	}
 	RetentionReason_value = map[string]int32{
 		"RETENTION_REASON_UNSPECIFIED": 0,
@@ -1046,6 +1049,7 @@ var (
 		"RETENTION_REASON_DIVERGENT":   10,
 		"RETENTION_REASON_STUCK":       11,
 		"RETENTION_REASON_AWAITED":     12,
+		"RETENTION_REASON_HOLD_TIME":   13,
 	}
 )
 
@@ -1750,6 +1754,65 @@ func (x PromotionOutcome) Number() protoreflect.EnumNumber {
 // Deprecated: Use PromotionOutcome.Descriptor instead.
 func (PromotionOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+}
+
+type HeldOrderKind int32
+
+const (
+	HeldOrderKind_HELD_ORDER_KIND_UNSPECIFIED HeldOrderKind = 0
+	// The replica was deleted.
+	HeldOrderKind_HELD_ORDER_KIND_DELETION HeldOrderKind = 1
+	// A rule was taken out of its retention policy.
+	HeldOrderKind_HELD_ORDER_KIND_POLICY HeldOrderKind = 2
+	// A divergent copy was purged.
+	HeldOrderKind_HELD_ORDER_KIND_PURGE HeldOrderKind = 3
+	// A user's snapshot was deleted.
+	HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT HeldOrderKind = 4
+)
+
+// Enum value maps for HeldOrderKind.
+var (
+	HeldOrderKind_name = map[int32]string{
+		0: "HELD_ORDER_KIND_UNSPECIFIED",
+		1: "HELD_ORDER_KIND_DELETION",
+		2: "HELD_ORDER_KIND_POLICY",
+		3: "HELD_ORDER_KIND_PURGE",
+		4: "HELD_ORDER_KIND_SNAPSHOT",
+	}
+	HeldOrderKind_value = map[string]int32{
+		"HELD_ORDER_KIND_UNSPECIFIED": 0,
+		"HELD_ORDER_KIND_DELETION":    1,
+		"HELD_ORDER_KIND_POLICY":      2,
+		"HELD_ORDER_KIND_PURGE":       3,
+		"HELD_ORDER_KIND_SNAPSHOT":    4,
+	}
+)
+
+func (x HeldOrderKind) Enum() *HeldOrderKind {
+	p := new(HeldOrderKind)
+	*p = x
+	return p
+}
+
+func (x HeldOrderKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HeldOrderKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[27].Descriptor()
+}
+
+func (HeldOrderKind) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[27]
+}
+
+func (x HeldOrderKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HeldOrderKind.Descriptor instead.
+func (HeldOrderKind) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 // ShareType is a named set of extra specs that the scheduler and the share follow.
@@ -2993,8 +3056,10 @@ type Fencing struct {
 	OnIsolation OnIsolation `protobuf:"varint,240,opt,name=on_isolation,json=onIsolation,proto3,enum=tarn.v1.OnIsolation" json:"on_isolation,omitempty"`
 	// Counts the changes of on_isolation.
 	IsolationChanges uint64 `protobuf:"varint,241,opt,name=isolation_changes,json=isolationChanges,proto3" json:"isolation_changes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The off-site replica from which the owner is being filled. Meanwhile the share takes no writes.
+	RecoveringFrom string `protobuf:"bytes,340,opt,name=recovering_from,json=recoveringFrom,proto3" json:"recovering_from,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Fencing) Reset() {
@@ -3221,6 +3286,13 @@ func (x *Fencing) GetIsolationChanges() uint64 {
 		return x.IsolationChanges
 	}
 	return 0
+}
+
+func (x *Fencing) GetRecoveringFrom() string {
+	if x != nil {
+		return x.RecoveringFrom
+	}
+	return ""
 }
 
 // UnknownReplica is a dataset that is marked as a replica but belongs to no replica of its host. It
@@ -4158,6 +4230,8 @@ type Replica struct {
 	Container string `protobuf:"bytes,330,opt,name=container,proto3" json:"container,omitempty"`
 	// The name to which the copy of a member is being renamed. Operators only.
 	WantedDataset string `protobuf:"bytes,331,opt,name=wanted_dataset,json=wantedDataset,proto3" json:"wanted_dataset,omitempty"`
+	// Set if the replica is on an off-site host.
+	Offsite       *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4449,6 +4523,13 @@ func (x *Replica) GetWantedDataset() string {
 		return x.WantedDataset
 	}
 	return ""
+}
+
+func (x *Replica) GetOffsite() *Offsite {
+	if x != nil {
+		return x.Offsite
+	}
+	return nil
 }
 
 // ManualReset holds values that replace the measured ones in responses and in the precondition checks
@@ -6854,8 +6935,10 @@ type Host struct {
 	DrainTarget *DrainTarget `protobuf:"bytes,310,opt,name=drain_target,json=drainTarget,proto3" json:"drain_target,omitempty"`
 	// Output only: those of drain_blockers that do not end without an operator.
 	DrainObstacles []string `protobuf:"bytes,311,rep,name=drain_obstacles,json=drainObstacles,proto3" json:"drain_obstacles,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The host only keeps copies, and only dials out. It has no address. Its certificate decides this.
+	Offsite       bool `protobuf:"varint,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Host) Reset() {
@@ -7103,6 +7186,13 @@ func (x *Host) GetDrainObstacles() []string {
 		return x.DrainObstacles
 	}
 	return nil
+}
+
+func (x *Host) GetOffsite() bool {
+	if x != nil {
+		return x.Offsite
+	}
+	return false
 }
 
 // DrainTarget is the host to which a drain moves all replicas. A replica that it has already takes
@@ -9349,6 +9439,175 @@ func (x *TreeDataset) GetEncrypted() bool {
 	return false
 }
 
+// Offsite has the settings of a replica on an off-site host.
+type Offsite struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How far the replica may be behind: 1 second to 30 days. Default: 24 hours.
+	Rpo *durationpb.Duration `protobuf:"bytes,1,opt,name=rpo,proto3" json:"rpo,omitempty"`
+	// When it receives, by its host's local time, as in 22:00-06:00. Empty means always.
+	Hours string `protobuf:"bytes,2,opt,name=hours,proto3" json:"hours,omitempty"`
+	// Bytes per second. 0 means the share's limit.
+	RateLimit int64 `protobuf:"varint,3,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
+	// Output only. A time at which the share's files equalled the replica's. It is recorded about once an hour.
+	SyncedAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Offsite) Reset() {
+	*x = Offsite{}
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Offsite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Offsite) ProtoMessage() {}
+
+func (x *Offsite) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
+func (*Offsite) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *Offsite) GetRpo() *durationpb.Duration {
+	if x != nil {
+		return x.Rpo
+	}
+	return nil
+}
+
+func (x *Offsite) GetHours() string {
+	if x != nil {
+		return x.Hours
+	}
+	return ""
+}
+
+func (x *Offsite) GetRateLimit() int64 {
+	if x != nil {
+		return x.RateLimit
+	}
+	return 0
+}
+
+func (x *Offsite) GetSyncedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SyncedAt
+	}
+	return nil
+}
+
+// HeldOrder is an order of the cluster that would destroy data on an off-site host, and waits for its hold time.
+type HeldOrder struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Kind      HeldOrderKind          `protobuf:"varint,1,opt,name=kind,proto3,enum=tarn.v1.HeldOrderKind" json:"kind,omitempty"`
+	ShareId   string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	ShareName string                 `protobuf:"bytes,3,opt,name=share_name,json=shareName,proto3" json:"share_name,omitempty"`
+	ReplicaId string                 `protobuf:"bytes,4,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// The rule of the former policy, the snapshot's id, or the divergent copy's dataset.
+	Detail string `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
+	// When the host carries the order out, by its own clock. Not set while it has not heard of the order.
+	Until *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=until,proto3" json:"until,omitempty"`
+	// Output only. The host's name, for operators.
+	Host          string `protobuf:"bytes,7,opt,name=host,proto3" json:"host,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldOrder) Reset() {
+	*x = HeldOrder{}
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldOrder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldOrder) ProtoMessage() {}
+
+func (x *HeldOrder) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
+func (*HeldOrder) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *HeldOrder) GetKind() HeldOrderKind {
+	if x != nil {
+		return x.Kind
+	}
+	return HeldOrderKind_HELD_ORDER_KIND_UNSPECIFIED
+}
+
+func (x *HeldOrder) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *HeldOrder) GetShareName() string {
+	if x != nil {
+		return x.ShareName
+	}
+	return ""
+}
+
+func (x *HeldOrder) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *HeldOrder) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *HeldOrder) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *HeldOrder) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -9490,7 +9749,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.tarn.v1.ServingStateR\x05state\x12+\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x15.tarn.v1.ServingCauseR\x05cause\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa2\t\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xcc\t\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x15.tarn.v1.FencingPhaseR\x05phase\x12(\n" +
@@ -9525,7 +9784,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x10unknown_replicas\x18! \x03(\v2\x17.tarn.v1.UnknownReplicaR\x0funknownReplicas\x12)\n" +
 	"\x05right\x18( \x01(\v2\x13.tarn.v1.WriteRightR\x05right\x128\n" +
 	"\fon_isolation\x18\xf0\x01 \x01(\x0e2\x14.tarn.v1.OnIsolationR\vonIsolation\x12,\n" +
-	"\x11isolation_changes\x18\xf1\x01 \x01(\x04R\x10isolationChanges\"\xfa\x02\n" +
+	"\x11isolation_changes\x18\xf1\x01 \x01(\x04R\x10isolationChanges\x12(\n" +
+	"\x0frecovering_from\x18\xd4\x02 \x01(\tR\x0erecoveringFrom\"\xfa\x02\n" +
 	"\x0eUnknownReplica\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -9611,7 +9871,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\x84\r\n" +
+	"replicated\"\xb1\r\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -9656,7 +9916,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\breplaced\x18\xad\x02 \x01(\bR\breplaced\x12\x19\n" +
 	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12\x1d\n" +
 	"\tcontainer\x18\xca\x02 \x01(\tR\tcontainer\x12&\n" +
-	"\x0ewanted_dataset\x18\xcb\x02 \x01(\tR\rwantedDataset\x1a;\n" +
+	"\x0ewanted_dataset\x18\xcb\x02 \x01(\tR\rwantedDataset\x12+\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x01\n" +
@@ -9914,7 +10175,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xb5\v\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xd0\v\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -9952,7 +10213,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rheld_settings\x18\x8c\x01 \x03(\v2\x14.tarn.v1.HeldSettingR\fheldSettings\x121\n" +
 	"\x14drain_ends_addresses\x18\x8e\x02 \x01(\bR\x12drainEndsAddresses\x128\n" +
 	"\fdrain_target\x18\xb6\x02 \x01(\v2\x14.tarn.v1.DrainTargetR\vdrainTarget\x12(\n" +
-	"\x0fdrain_obstacles\x18\xb7\x02 \x03(\tR\x0edrainObstacles\x1a?\n" +
+	"\x0fdrain_obstacles\x18\xb7\x02 \x03(\tR\x0edrainObstacles\x12\x19\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\bR\aoffsite\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
@@ -10186,7 +10448,23 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
-	"\tencrypted\x18\x03 \x01(\bR\tencrypted*\xf9\x04\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xa4\x01\n" +
+	"\aOffsite\x12+\n" +
+	"\x03rpo\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03rpo\x12\x14\n" +
+	"\x05hours\x18\x02 \x01(\tR\x05hours\x12\x1d\n" +
+	"\n" +
+	"rate_limit\x18\x03 \x01(\x03R\trateLimit\x127\n" +
+	"\tsynced_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAt\"\xee\x01\n" +
+	"\tHeldOrder\x12*\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x16.tarn.v1.HeldOrderKindR\x04kind\x12\x19\n" +
+	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
+	"\n" +
+	"share_name\x18\x03 \x01(\tR\tshareName\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x04 \x01(\tR\treplicaId\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\x120\n" +
+	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x12\n" +
+	"\x04host\x18\a \x01(\tR\x04host*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -10318,7 +10596,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"'REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE\x10\x12\x12%\n" +
 	"!REPLICA_ERROR_CODE_STREAM_REFUSED\x10\x13\x12)\n" +
 	"%REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK\x10\x14\x12(\n" +
-	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\x8e\x03\n" +
+	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\xae\x03\n" +
 	"\x0fRetentionReason\x12 \n" +
 	"\x1cRETENTION_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RETENTION_REASON_NEWEST\x10\x01\x12\x1b\n" +
@@ -10333,7 +10611,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x1aRETENTION_REASON_DIVERGENT\x10\n" +
 	"\x12\x1a\n" +
 	"\x16RETENTION_REASON_STUCK\x10\v\x12\x1c\n" +
-	"\x18RETENTION_REASON_AWAITED\x10\f*U\n" +
+	"\x18RETENTION_REASON_AWAITED\x10\f\x12\x1e\n" +
+	"\x1aRETENTION_REASON_HOLD_TIME\x10\r*U\n" +
 	"\vAccessLevel\x12\x1c\n" +
 	"\x18ACCESS_LEVEL_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fACCESS_LEVEL_RW\x10\x01\x12\x13\n" +
@@ -10400,7 +10679,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x1dPROMOTION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19PROMOTION_OUTCOME_RUNNING\x10\x01\x12\x1f\n" +
 	"\x1bPROMOTION_OUTCOME_COMPLETED\x10\x02\x12\x1f\n" +
-	"\x1bPROMOTION_OUTCOME_CANCELLED\x10\x03B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x1bPROMOTION_OUTCOME_CANCELLED\x10\x03*\xa3\x01\n" +
+	"\rHeldOrderKind\x12\x1f\n" +
+	"\x1bHELD_ORDER_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18HELD_ORDER_KIND_DELETION\x10\x01\x12\x1a\n" +
+	"\x16HELD_ORDER_KIND_POLICY\x10\x02\x12\x19\n" +
+	"\x15HELD_ORDER_KIND_PURGE\x10\x03\x12\x1c\n" +
+	"\x18HELD_ORDER_KIND_SNAPSHOT\x10\x04B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_types_proto_rawDescOnce sync.Once
@@ -10414,8 +10699,8 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 27)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -10444,278 +10729,286 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(OnIsolation)(0),              // 24: tarn.v1.OnIsolation
 	(PromotionStepKind)(0),        // 25: tarn.v1.PromotionStepKind
 	(PromotionOutcome)(0),         // 26: tarn.v1.PromotionOutcome
-	(*ShareType)(nil),             // 27: tarn.v1.ShareType
-	(*Share)(nil),                 // 28: tarn.v1.Share
-	(*Mirror)(nil),                // 29: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 30: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 31: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 32: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 33: tarn.v1.HistoryExtent
-	(*HistoryState)(nil),          // 34: tarn.v1.HistoryState
-	(*Serving)(nil),               // 35: tarn.v1.Serving
-	(*Fencing)(nil),               // 36: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 37: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 38: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 39: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 40: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 41: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 42: tarn.v1.Consent
-	(*LossReport)(nil),            // 43: tarn.v1.LossReport
-	(*Loss)(nil),                  // 44: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 45: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 46: tarn.v1.Replica
-	(*ManualReset)(nil),           // 47: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 48: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 49: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 50: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 51: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 52: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 53: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 54: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 55: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 56: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 57: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 58: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 59: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 60: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 61: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 62: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 63: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 64: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 65: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 66: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 67: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 68: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 69: tarn.v1.Host
-	(*DrainTarget)(nil),           // 70: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 71: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 72: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 73: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 74: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 75: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 76: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 77: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 78: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 79: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 80: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 81: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 82: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 83: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 84: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 85: tarn.v1.AuditLink
-	(*User)(nil),                  // 86: tarn.v1.User
-	(*Lock)(nil),                  // 87: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 88: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 89: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 90: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 91: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 92: tarn.v1.NextStep
-	(*Tree)(nil),                  // 93: tarn.v1.Tree
-	(*TreeSurvey)(nil),            // 94: tarn.v1.TreeSurvey
-	(*TreeDataset)(nil),           // 95: tarn.v1.TreeDataset
-	nil,                           // 96: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 97: tarn.v1.Share.MetadataEntry
-	nil,                           // 98: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 99: tarn.v1.Replica.MetadataEntry
-	nil,                           // 100: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 101: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 102: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 103: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 104: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 105: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 106: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 107: tarn.v1.TreeSurvey.RenamedEntry
-	(*timestamppb.Timestamp)(nil), // 108: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 109: google.protobuf.Duration
+	(HeldOrderKind)(0),            // 27: tarn.v1.HeldOrderKind
+	(*ShareType)(nil),             // 28: tarn.v1.ShareType
+	(*Share)(nil),                 // 29: tarn.v1.Share
+	(*Mirror)(nil),                // 30: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 31: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 32: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 33: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 34: tarn.v1.HistoryExtent
+	(*HistoryState)(nil),          // 35: tarn.v1.HistoryState
+	(*Serving)(nil),               // 36: tarn.v1.Serving
+	(*Fencing)(nil),               // 37: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 38: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 39: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 40: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 41: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 42: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 43: tarn.v1.Consent
+	(*LossReport)(nil),            // 44: tarn.v1.LossReport
+	(*Loss)(nil),                  // 45: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 46: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 47: tarn.v1.Replica
+	(*ManualReset)(nil),           // 48: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 49: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 50: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 51: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 52: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 53: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 54: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 55: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 56: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 57: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 58: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 59: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 60: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 61: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 62: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 63: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 64: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 65: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 66: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 67: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 68: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 69: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 70: tarn.v1.Host
+	(*DrainTarget)(nil),           // 71: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 72: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 73: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 74: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 75: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 76: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 77: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 78: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 79: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 80: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 81: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 82: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 83: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 84: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 85: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 86: tarn.v1.AuditLink
+	(*User)(nil),                  // 87: tarn.v1.User
+	(*Lock)(nil),                  // 88: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 89: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 90: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 91: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 92: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 93: tarn.v1.NextStep
+	(*Tree)(nil),                  // 94: tarn.v1.Tree
+	(*TreeSurvey)(nil),            // 95: tarn.v1.TreeSurvey
+	(*TreeDataset)(nil),           // 96: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 97: tarn.v1.Offsite
+	(*HeldOrder)(nil),             // 98: tarn.v1.HeldOrder
+	nil,                           // 99: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 100: tarn.v1.Share.MetadataEntry
+	nil,                           // 101: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 102: tarn.v1.Replica.MetadataEntry
+	nil,                           // 103: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 104: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 105: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 106: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 107: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 108: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 109: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 110: tarn.v1.TreeSurvey.RenamedEntry
+	(*timestamppb.Timestamp)(nil), // 111: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 112: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	96,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	108, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	108, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	99,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	111, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	111, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	97,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	109, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	108, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	108, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	36,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	100, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	112, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	111, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	111, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	37,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	98,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	44,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	108, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	101, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	45,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	111, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	17,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	62,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	35,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	88,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	31,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	32,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	29,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	90,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	93,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	30,  // 23: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	63,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	36,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	89,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	32,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	33,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	30,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	91,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	94,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	31,  // 23: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 24: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	108, // 25: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	33,  // 26: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	108, // 27: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	108, // 28: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	111, // 25: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	34,  // 26: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	111, // 27: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	111, // 28: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 29: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 30: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 31: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	108, // 32: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	111, // 32: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 33: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 34: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 35: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	42,  // 36: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	43,  // 37: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	108, // 38: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	41,  // 39: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	39,  // 40: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	38,  // 41: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	108, // 42: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	37,  // 43: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	40,  // 44: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	43,  // 36: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	44,  // 37: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	111, // 38: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	42,  // 39: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	40,  // 40: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	39,  // 41: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	111, // 42: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	38,  // 43: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	41,  // 44: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	24,  // 45: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	108, // 46: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	57,  // 47: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	108, // 48: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	108, // 49: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	108, // 50: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	42,  // 51: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	38,  // 52: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	111, // 46: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	58,  // 47: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	111, // 48: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	111, // 49: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	111, // 50: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	43,  // 51: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	39,  // 52: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 53: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	108, // 54: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	111, // 54: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 55: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 56: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	21,  // 57: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	108, // 58: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	108, // 59: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	109, // 60: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	108, // 61: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	109, // 62: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	45,  // 63: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	108, // 64: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	108, // 65: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	43,  // 66: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	56,  // 67: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	111, // 58: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	111, // 59: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	112, // 60: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	111, // 61: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	112, // 62: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	46,  // 63: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	111, // 64: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	111, // 65: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	44,  // 66: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	57,  // 67: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 68: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 69: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	108, // 70: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	108, // 71: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	108, // 72: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	99,  // 73: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	62,  // 74: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	67,  // 75: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	108, // 76: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 77: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	56,  // 78: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	48,  // 79: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	89,  // 80: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	108, // 81: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	47,  // 82: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	0,   // 83: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 84: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	108, // 85: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	108, // 86: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	109, // 87: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	49,  // 88: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	18,  // 89: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	108, // 90: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 91: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 92: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	33,  // 93: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	109, // 94: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	109, // 95: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 96: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	108, // 97: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	52,  // 98: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	109, // 99: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	109, // 100: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	14,  // 101: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	108, // 102: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	53,  // 103: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	108, // 104: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	54,  // 105: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	108, // 106: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	108, // 107: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	57,  // 108: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	108, // 109: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	56,  // 110: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	59,  // 111: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	108, // 112: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	108, // 113: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	94,  // 114: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	108, // 115: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	108, // 116: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	108, // 117: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 118: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	100, // 119: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	108, // 120: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	108, // 121: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	108, // 122: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 123: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 124: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 125: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	108, // 126: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	108, // 127: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	15,  // 128: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	101, // 129: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	108, // 130: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	108, // 131: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 132: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	102, // 133: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	108, // 134: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	72,  // 135: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	21,  // 136: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	19,  // 137: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	20,  // 138: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	108, // 139: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	108, // 140: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	103, // 141: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	57,  // 142: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	108, // 143: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	21,  // 144: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	108, // 145: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	68,  // 146: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	108, // 147: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	71,  // 148: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	70,  // 149: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	2,   // 150: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	104, // 151: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	108, // 152: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	105, // 153: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	108, // 154: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	108, // 155: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	109, // 156: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	109, // 157: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	22,  // 158: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	109, // 159: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	43,  // 160: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	82,  // 161: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	106, // 162: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	108, // 163: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	108, // 164: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	108, // 165: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	108, // 166: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	23,  // 167: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	108, // 168: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	108, // 169: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	108, // 170: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 171: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	91,  // 172: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	26,  // 173: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	108, // 174: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 175: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	43,  // 176: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 177: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	25,  // 178: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	108, // 179: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	95,  // 180: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	107, // 181: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	182, // [182:182] is the sub-list for method output_type
-	182, // [182:182] is the sub-list for method input_type
-	182, // [182:182] is the sub-list for extension type_name
-	182, // [182:182] is the sub-list for extension extendee
-	0,   // [0:182] is the sub-list for field type_name
+	111, // 70: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	111, // 71: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	111, // 72: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	102, // 73: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	63,  // 74: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	68,  // 75: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	111, // 76: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	51,  // 77: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	57,  // 78: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	49,  // 79: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	90,  // 80: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	111, // 81: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	48,  // 82: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	97,  // 83: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	0,   // 84: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 85: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	111, // 86: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	111, // 87: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	112, // 88: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	50,  // 89: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	18,  // 90: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	111, // 91: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	51,  // 92: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 93: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	34,  // 94: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	112, // 95: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	112, // 96: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 97: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	111, // 98: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	53,  // 99: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	112, // 100: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	112, // 101: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	14,  // 102: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	111, // 103: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	54,  // 104: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	111, // 105: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	55,  // 106: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	111, // 107: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	111, // 108: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	58,  // 109: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	111, // 110: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	57,  // 111: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	60,  // 112: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	111, // 113: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	111, // 114: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	95,  // 115: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	111, // 116: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	111, // 117: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	111, // 118: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 119: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	103, // 120: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	111, // 121: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	111, // 122: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	111, // 123: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 124: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 125: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 126: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	111, // 127: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	111, // 128: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	15,  // 129: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	104, // 130: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	111, // 131: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	111, // 132: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 133: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	105, // 134: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	111, // 135: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	73,  // 136: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	21,  // 137: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	19,  // 138: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	20,  // 139: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	111, // 140: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	111, // 141: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	106, // 142: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	58,  // 143: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	111, // 144: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	21,  // 145: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	111, // 146: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	69,  // 147: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	111, // 148: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	72,  // 149: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	71,  // 150: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	2,   // 151: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	107, // 152: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	111, // 153: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	108, // 154: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	111, // 155: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	111, // 156: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	112, // 157: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	112, // 158: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	22,  // 159: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	112, // 160: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	44,  // 161: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	83,  // 162: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	109, // 163: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	111, // 164: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	111, // 165: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	111, // 166: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	111, // 167: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	23,  // 168: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	111, // 169: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	111, // 170: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	111, // 171: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 172: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	92,  // 173: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	26,  // 174: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	111, // 175: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 176: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	44,  // 177: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 178: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	25,  // 179: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	111, // 180: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	96,  // 181: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	110, // 182: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	112, // 183: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	111, // 184: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	27,  // 185: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	111, // 186: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	187, // [187:187] is the sub-list for method output_type
+	187, // [187:187] is the sub-list for method input_type
+	187, // [187:187] is the sub-list for extension type_name
+	187, // [187:187] is the sub-list for extension extendee
+	0,   // [0:187] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -10729,8 +11022,8 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      27,
-			NumMessages:   81,
+			NumEnums:      28,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -41,7 +42,22 @@ func Unavailable() error {
 	return errors.New("the package's TestMain does not call realzfs.Main")
 }
 
-const daemon = "/usr/sbin/zfs-fuse"
+const (
+	daemon    = "/usr/sbin/zfs-fuse"
+	daemonLog = "zfs-fuse.log"
+)
+
+// daemonDeath returns the wait status and the last output of a daemon that has died, and otherwise "".
+// The daemon is then a zombie, and its status is the last field of /proc/PID/stat.
+func daemonDeath() string {
+	stat, _ := os.ReadFile("/proc/" + os.Getenv(envDaemon) + "/stat")
+	fields := strings.Fields(string(stat))
+	if os.Getenv(envDaemon) == "" || len(fields) < 3 || fields[2] != "Z" {
+		return ""
+	}
+	log, _ := os.ReadFile(filepath.Join(os.Getenv(envDir), daemonLog))
+	return fmt.Sprintf("zfs-fuse has died with wait status %s: %s", fields[len(fields)-1], log[max(0, len(log)-200):])
+}
 
 // Main runs a package's tests and returns the exit status. If zfs-fuse is needed, it re-executes the
 // test binary in a new mount namespace.
@@ -128,7 +144,7 @@ func startDaemon(dir string) (*exec.Cmd, error) {
 			return nil, fmt.Errorf("mount tmpfs at %s: %w", at, err)
 		}
 	}
-	log, err := os.Create(filepath.Join(dir, "zfs-fuse.log"))
+	log, err := os.Create(filepath.Join(dir, daemonLog))
 	if err != nil {
 		return nil, err
 	}

@@ -112,7 +112,7 @@ func run(tool string, args []string) error {
 	cmd.WaitDelay = time.Second
 	cmd.Env, cmd.Dir = append(os.Environ(), "LC_ALL=C"), "/"
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w: %s", tool, strings.Join(args, " "), err, out)
+		return fmt.Errorf("%s %s: %w: %s%s", tool, strings.Join(args, " "), err, out, daemonDeath())
 	}
 	return nil
 }

@@ -189,6 +189,9 @@ type Command struct {
 	//	*Command_PutOutbox
 	//	*Command_SetReplicaKeep
 	//	*Command_ChangeGroup
+	//	*Command_SetReplicaOffsite
+	//	*Command_BeginRecovery
+	//	*Command_EndRecovery
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -881,6 +884,33 @@ func (x *Command) GetChangeGroup() *ChangeGroup {
 	return nil
 }
 
+func (x *Command) GetSetReplicaOffsite() *SetReplicaOffsite {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_SetReplicaOffsite); ok {
+			return x.SetReplicaOffsite
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetBeginRecovery() *BeginRecovery {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_BeginRecovery); ok {
+			return x.BeginRecovery
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEndRecovery() *EndRecovery {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_EndRecovery); ok {
+			return x.EndRecovery
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1152,6 +1182,18 @@ type Command_ChangeGroup struct {
 	ChangeGroup *ChangeGroup `protobuf:"bytes,330,opt,name=change_group,json=changeGroup,proto3,oneof"`
 }
 
+type Command_SetReplicaOffsite struct {
+	SetReplicaOffsite *SetReplicaOffsite `protobuf:"bytes,340,opt,name=set_replica_offsite,json=setReplicaOffsite,proto3,oneof"`
+}
+
+type Command_BeginRecovery struct {
+	BeginRecovery *BeginRecovery `protobuf:"bytes,341,opt,name=begin_recovery,json=beginRecovery,proto3,oneof"`
+}
+
+type Command_EndRecovery struct {
+	EndRecovery *EndRecovery `protobuf:"bytes,342,opt,name=end_recovery,json=endRecovery,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1283,6 +1325,12 @@ func (*Command_PutOutbox) isCommand_Verb() {}
 func (*Command_SetReplicaKeep) isCommand_Verb() {}
 
 func (*Command_ChangeGroup) isCommand_Verb() {}
+
+func (*Command_SetReplicaOffsite) isCommand_Verb() {}
+
+func (*Command_BeginRecovery) isCommand_Verb() {}
+
+func (*Command_EndRecovery) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
@@ -4832,8 +4880,10 @@ type ReplicaTransition struct {
 	// The replica_state that was set by hand has expired.
 	EndManualState bool `protobuf:"varint,19,opt,name=end_manual_state,json=endManualState,proto3" json:"end_manual_state,omitempty"`
 	// From command version 8 on: sets Replica.dataset, and for the owner Share.path.
-	Dataset       string `protobuf:"bytes,20,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	Path          string `protobuf:"bytes,21,opt,name=path,proto3" json:"path,omitempty"`
+	Dataset string `protobuf:"bytes,20,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Path    string `protobuf:"bytes,21,opt,name=path,proto3" json:"path,omitempty"`
+	// The new Offsite.synced_at.
+	SyncedAt      *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5013,6 +5063,13 @@ func (x *ReplicaTransition) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *ReplicaTransition) GetSyncedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SyncedAt
+	}
+	return nil
 }
 
 // SnapshotTransition records a host's report about one snapshot on one replica.
@@ -7002,11 +7059,197 @@ func (x *MemberCopy) GetBesideReplicaId() string {
 	return ""
 }
 
+// SetReplicaOffsite sets Replica.offsite, except for synced_at. From command version 8 on.
+type SetReplicaOffsite struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Offsite       *v1.Offsite            `protobuf:"bytes,2,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetReplicaOffsite) Reset() {
+	*x = SetReplicaOffsite{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetReplicaOffsite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetReplicaOffsite) ProtoMessage() {}
+
+func (x *SetReplicaOffsite) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetReplicaOffsite.ProtoReflect.Descriptor instead.
+func (*SetReplicaOffsite) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *SetReplicaOffsite) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetReplicaOffsite) GetOffsite() *v1.Offsite {
+	if x != nil {
+		return x.Offsite
+	}
+	return nil
+}
+
+// BeginRecovery replaces all replicas of a share or group that are not off-site by a new owner, which is filled
+// from an off-site replica. From command version 8 on.
+type BeginRecovery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FromReplicaId string                 `protobuf:"bytes,1,opt,name=from_replica_id,json=fromReplicaId,proto3" json:"from_replica_id,omitempty"`
+	HostId        string                 `protobuf:"bytes,2,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	Pool          string                 `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	// By share: the epoch of the off-site data, which a restored state may not know.
+	Epochs        map[string]uint64 `protobuf:"bytes,4,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginRecovery) Reset() {
+	*x = BeginRecovery{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginRecovery) ProtoMessage() {}
+
+func (x *BeginRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginRecovery.ProtoReflect.Descriptor instead.
+func (*BeginRecovery) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *BeginRecovery) GetFromReplicaId() string {
+	if x != nil {
+		return x.FromReplicaId
+	}
+	return ""
+}
+
+func (x *BeginRecovery) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *BeginRecovery) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *BeginRecovery) GetEpochs() map[string]uint64 {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
+}
+
+// EndRecovery lets the new owner of a share or group serve. From command version 8 on.
+type EndRecovery struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	Epoch   uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// By share: the newest snapshot, which the owner and the off-site replica both have.
+	Heads         map[string]uint64 `protobuf:"bytes,3,rep,name=heads,proto3" json:"heads,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndRecovery) Reset() {
+	*x = EndRecovery{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndRecovery) ProtoMessage() {}
+
+func (x *EndRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndRecovery.ProtoReflect.Descriptor instead.
+func (*EndRecovery) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *EndRecovery) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *EndRecovery) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *EndRecovery) GetHeads() map[string]uint64 {
+	if x != nil {
+		return x.Heads
+	}
+	return nil
+}
+
 var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xfa&\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xd6(\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -7095,7 +7338,10 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"put_outbox\x18\xb8\x02 \x01(\v2\x14.tarn.raft.v1.OutboxH\x00R\tputOutbox\x12I\n" +
 	"\x10set_replica_keep\x18\x84\x02 \x01(\v2\x1c.tarn.raft.v1.SetReplicaKeepH\x00R\x0esetReplicaKeep\x12?\n" +
-	"\fchange_group\x18\xca\x02 \x01(\v2\x19.tarn.raft.v1.ChangeGroupH\x00R\vchangeGroupB\x06\n" +
+	"\fchange_group\x18\xca\x02 \x01(\v2\x19.tarn.raft.v1.ChangeGroupH\x00R\vchangeGroup\x12R\n" +
+	"\x13set_replica_offsite\x18\xd4\x02 \x01(\v2\x1f.tarn.raft.v1.SetReplicaOffsiteH\x00R\x11setReplicaOffsite\x12E\n" +
+	"\x0ebegin_recovery\x18\xd5\x02 \x01(\v2\x1b.tarn.raft.v1.BeginRecoveryH\x00R\rbeginRecovery\x12?\n" +
+	"\fend_recovery\x18\xd6\x02 \x01(\v2\x19.tarn.raft.v1.EndRecoveryH\x00R\vendRecoveryB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -7376,7 +7622,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06shares\x18\x04 \x03(\v2\x1d.tarn.raft.v1.ShareTransitionR\x06shares\x120\n" +
 	"\bmessages\x18\x05 \x03(\v2\x14.tarn.v1.UserMessageR\bmessages\x125\n" +
 	"\x06purges\x18\x14 \x03(\v2\x1d.tarn.raft.v1.PurgeTransitionR\x06purges\x12<\n" +
-	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\x87\b\n" +
+	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xc0\b\n" +
 	"\x11ReplicaTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12'\n" +
@@ -7401,7 +7647,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\fbehind_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vbehindSince\x12(\n" +
 	"\x10end_manual_state\x18\x13 \x01(\bR\x0eendManualState\x12\x18\n" +
 	"\adataset\x18\x14 \x01(\tR\adataset\x12\x12\n" +
-	"\x04path\x18\x15 \x01(\tR\x04pathB\x1a\n" +
+	"\x04path\x18\x15 \x01(\tR\x04path\x127\n" +
+	"\tsynced_at\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAtB\x1a\n" +
 	"\x18_applied_access_revisionB\x13\n" +
 	"\x11_applied_size_gibB\f\n" +
 	"\n" +
@@ -7561,7 +7808,26 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"MemberCopy\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12*\n" +
-	"\x11beside_replica_id\x18\x02 \x01(\tR\x0fbesideReplicaId*\xa7\x02\n" +
+	"\x11beside_replica_id\x18\x02 \x01(\tR\x0fbesideReplicaId\"O\n" +
+	"\x11SetReplicaOffsite\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
+	"\aoffsite\x18\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"\xe0\x01\n" +
+	"\rBeginRecovery\x12&\n" +
+	"\x0ffrom_replica_id\x18\x01 \x01(\tR\rfromReplicaId\x12\x17\n" +
+	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x12\n" +
+	"\x04pool\x18\x03 \x01(\tR\x04pool\x12?\n" +
+	"\x06epochs\x18\x04 \x03(\v2'.tarn.raft.v1.BeginRecovery.EpochsEntryR\x06epochs\x1a9\n" +
+	"\vEpochsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb4\x01\n" +
+	"\vEndRecovery\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12:\n" +
+	"\x05heads\x18\x03 \x03(\v2$.tarn.raft.v1.EndRecovery.HeadsEntryR\x05heads\x1a8\n" +
+	"\n" +
+	"HeadsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01*\xa7\x02\n" +
 	"\n" +
 	"MirrorStep\x12\x1b\n" +
 	"\x17MIRROR_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -7588,7 +7854,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -7671,57 +7937,63 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*DeleteNetwork)(nil),         // 78: tarn.raft.v1.DeleteNetwork
 	(*ChangeGroup)(nil),           // 79: tarn.raft.v1.ChangeGroup
 	(*MemberCopy)(nil),            // 80: tarn.raft.v1.MemberCopy
-	nil,                           // 81: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 82: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 83: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 84: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 85: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 86: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	(*timestamppb.Timestamp)(nil), // 87: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 88: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 89: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 90: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 91: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 92: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 93: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 94: tarn.v1.Share
-	(*v1.Replica)(nil),            // 95: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 96: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 97: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 98: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 99: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 100: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 101: tarn.v1.User
-	(*v1.Lock)(nil),               // 102: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 103: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 104: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 105: google.protobuf.Duration
-	(v1.Status)(0),                // 106: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 107: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 108: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 109: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 110: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 111: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 112: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 113: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 114: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 115: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 116: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 117: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 118: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 119: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 120: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 121: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 122: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 123: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 124: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 125: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 126: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 127: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 128: tarn.v1.TreeDataset
+	(*SetReplicaOffsite)(nil),     // 81: tarn.raft.v1.SetReplicaOffsite
+	(*BeginRecovery)(nil),         // 82: tarn.raft.v1.BeginRecovery
+	(*EndRecovery)(nil),           // 83: tarn.raft.v1.EndRecovery
+	nil,                           // 84: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 85: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 86: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 87: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 88: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 89: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 90: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 91: tarn.raft.v1.EndRecovery.HeadsEntry
+	(*timestamppb.Timestamp)(nil), // 92: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 93: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 94: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 95: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 96: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 97: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 98: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 99: tarn.v1.Share
+	(*v1.Replica)(nil),            // 100: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 101: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 102: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 103: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 104: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 105: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 106: tarn.v1.User
+	(*v1.Lock)(nil),               // 107: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 108: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 109: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 110: google.protobuf.Duration
+	(v1.Status)(0),                // 111: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 112: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 113: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 114: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 115: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 116: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 117: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 118: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 119: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 120: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 121: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 122: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 123: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 124: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 125: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 126: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 127: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 128: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 129: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 130: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 131: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 132: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 133: tarn.v1.TreeDataset
+	(*v1.Offsite)(nil),            // 134: tarn.v1.Offsite
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	87,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	92,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -7781,137 +8053,144 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	37,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	38,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	39,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	88,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	89,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	93,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	94,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	78,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	78,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	90,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	91,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	92,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	95,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	96,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	97,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
 	79,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
-	87,  // 69: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 70: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	93,  // 71: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	94,  // 72: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	95,  // 73: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	96,  // 74: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	97,  // 75: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	98,  // 76: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	99,  // 77: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	100, // 78: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	101, // 79: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	102, // 80: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	103, // 81: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	88,  // 82: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	89,  // 83: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	104, // 84: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	93,  // 85: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	94,  // 86: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	95,  // 87: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	81,  // 88: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	94,  // 89: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	105, // 90: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	87,  // 91: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	106, // 92: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	95,  // 93: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	82,  // 94: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	95,  // 95: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	83,  // 96: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	107, // 97: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	108, // 98: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	105, // 99: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	105, // 100: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	106, // 101: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	109, // 102: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	105, // 103: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	96,  // 104: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	84,  // 105: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	110, // 106: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	106, // 107: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	97,  // 108: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	102, // 109: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	111, // 110: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	110, // 111: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	102, // 112: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	112, // 113: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	98,  // 114: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	99,  // 115: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	113, // 116: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	114, // 117: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	100, // 118: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	87,  // 119: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	87,  // 120: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	101, // 121: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	101, // 122: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	47,  // 123: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	55,  // 124: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	56,  // 125: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	57,  // 126: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	60,  // 127: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	115, // 128: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	58,  // 129: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	59,  // 130: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	106, // 131: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	109, // 132: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	116, // 133: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	117, // 134: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	87,  // 135: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	118, // 136: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	119, // 137: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	87,  // 138: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	106, // 139: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	87,  // 140: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	120, // 141: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	120, // 142: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	106, // 143: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	62,  // 144: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	77,  // 145: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	61,  // 146: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 147: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	121, // 148: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	87,  // 149: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	87,  // 150: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	122, // 151: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	123, // 152: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	115, // 153: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	67,  // 154: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	105, // 155: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	87,  // 156: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	105, // 157: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	93,  // 158: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	94,  // 159: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	95,  // 160: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	96,  // 161: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	124, // 162: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	97,  // 163: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	98,  // 164: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	115, // 165: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	99,  // 166: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	47,  // 167: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	125, // 168: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	49,  // 169: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 170: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	75,  // 171: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	100, // 172: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	102, // 173: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	90,  // 174: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	92,  // 175: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	88,  // 176: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	89,  // 177: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	125, // 178: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	126, // 179: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	100, // 180: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	127, // 181: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	128, // 182: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	85,  // 183: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	80,  // 184: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	86,  // 185: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	186, // [186:186] is the sub-list for method output_type
-	186, // [186:186] is the sub-list for method input_type
-	186, // [186:186] is the sub-list for extension type_name
-	186, // [186:186] is the sub-list for extension extendee
-	0,   // [0:186] is the sub-list for field type_name
+	81,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
+	82,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
+	83,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
+	92,  // 72: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 73: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	98,  // 74: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	99,  // 75: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	100, // 76: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	101, // 77: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	102, // 78: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	103, // 79: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	104, // 80: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	105, // 81: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	106, // 82: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	107, // 83: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	108, // 84: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	93,  // 85: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	94,  // 86: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	109, // 87: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	98,  // 88: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	99,  // 89: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	100, // 90: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	84,  // 91: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	99,  // 92: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	110, // 93: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	92,  // 94: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	111, // 95: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	100, // 96: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	85,  // 97: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	100, // 98: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	86,  // 99: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	112, // 100: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	113, // 101: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	110, // 102: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	110, // 103: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	111, // 104: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	114, // 105: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	110, // 106: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	101, // 107: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	87,  // 108: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	115, // 109: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	111, // 110: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	102, // 111: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	107, // 112: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	116, // 113: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	115, // 114: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	107, // 115: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	117, // 116: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	103, // 117: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	104, // 118: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	118, // 119: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	119, // 120: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	105, // 121: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	92,  // 122: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	92,  // 123: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	106, // 124: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	106, // 125: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	47,  // 126: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	55,  // 127: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	56,  // 128: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	57,  // 129: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	60,  // 130: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	120, // 131: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	58,  // 132: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	59,  // 133: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	111, // 134: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	114, // 135: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	121, // 136: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	122, // 137: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	92,  // 138: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	123, // 139: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	124, // 140: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	92,  // 141: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	92,  // 142: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	111, // 143: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	92,  // 144: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	125, // 145: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	125, // 146: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	111, // 147: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	62,  // 148: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	77,  // 149: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	61,  // 150: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 151: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	126, // 152: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	92,  // 153: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	92,  // 154: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	127, // 155: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	128, // 156: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	120, // 157: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	67,  // 158: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	110, // 159: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	92,  // 160: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	110, // 161: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	98,  // 162: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	99,  // 163: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	100, // 164: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	101, // 165: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	129, // 166: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	102, // 167: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	103, // 168: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	120, // 169: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	104, // 170: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	47,  // 171: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	130, // 172: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	49,  // 173: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 174: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	75,  // 175: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	105, // 176: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	107, // 177: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	95,  // 178: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	97,  // 179: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	93,  // 180: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	94,  // 181: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	130, // 182: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	131, // 183: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	105, // 184: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	132, // 185: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	133, // 186: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	88,  // 187: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	80,  // 188: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	89,  // 189: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	134, // 190: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	90,  // 191: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	91,  // 192: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	193, // [193:193] is the sub-list for method output_type
+	193, // [193:193] is the sub-list for method input_type
+	193, // [193:193] is the sub-list for extension type_name
+	193, // [193:193] is the sub-list for extension extendee
+	0,   // [0:193] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -7987,6 +8266,9 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_PutOutbox)(nil),
 		(*Command_SetReplicaKeep)(nil),
 		(*Command_ChangeGroup)(nil),
+		(*Command_SetReplicaOffsite)(nil),
+		(*Command_BeginRecovery)(nil),
+		(*Command_EndRecovery)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -8035,7 +8317,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   86,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

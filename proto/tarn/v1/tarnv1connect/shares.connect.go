@@ -195,6 +195,12 @@ const (
 	// ReplicaServiceSetReplicaKeepProcedure is the fully-qualified name of the ReplicaService's
 	// SetReplicaKeep RPC.
 	ReplicaServiceSetReplicaKeepProcedure = "/tarn.v1.ReplicaService/SetReplicaKeep"
+	// ReplicaServiceSetReplicaOffsiteProcedure is the fully-qualified name of the ReplicaService's
+	// SetReplicaOffsite RPC.
+	ReplicaServiceSetReplicaOffsiteProcedure = "/tarn.v1.ReplicaService/SetReplicaOffsite"
+	// ReplicaServiceRecoverReplicaProcedure is the fully-qualified name of the ReplicaService's
+	// RecoverReplica RPC.
+	ReplicaServiceRecoverReplicaProcedure = "/tarn.v1.ReplicaService/RecoverReplica"
 	// ReplicaServiceListReplicaExportLocationsProcedure is the fully-qualified name of the
 	// ReplicaService's ListReplicaExportLocations RPC.
 	ReplicaServiceListReplicaExportLocationsProcedure = "/tarn.v1.ReplicaService/ListReplicaExportLocations"
@@ -1477,6 +1483,12 @@ type ReplicaServiceClient interface {
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
 	// Sets a retention policy for one replica. The policy stays with that replica across promotions.
 	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
+	// Replaces the settings of a replica on an off-site host.
+	SetReplicaOffsite(context.Context, *v1.SetReplicaOffsiteRequest) (*v1.Replica, error)
+	// Brings a share or group back from its off-site replica, after all other replicas were lost. It returns the
+	// new active replica, which is available when it has been filled. The lost replicas leave the state. The caller
+	// vouches that their hosts are off, unless those report that the datasets are missing.
+	RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
@@ -1610,6 +1622,18 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(replicaServiceMethods.ByName("SetReplicaKeep")),
 			connect.WithClientOptions(opts...),
 		),
+		setReplicaOffsite: connect.NewClient[v1.SetReplicaOffsiteRequest, v1.Replica](
+			httpClient,
+			baseURL+ReplicaServiceSetReplicaOffsiteProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("SetReplicaOffsite")),
+			connect.WithClientOptions(opts...),
+		),
+		recoverReplica: connect.NewClient[v1.RecoverReplicaRequest, v1.Replica](
+			httpClient,
+			baseURL+ReplicaServiceRecoverReplicaProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("RecoverReplica")),
+			connect.WithClientOptions(opts...),
+		),
 		listReplicaExportLocations: connect.NewClient[v1.GetRequest, v1.ListExportLocationsResponse](
 			httpClient,
 			baseURL+ReplicaServiceListReplicaExportLocationsProcedure,
@@ -1680,6 +1704,8 @@ type replicaServiceClient struct {
 	setReplicaMetadata         *connect.Client[v1.SetMetadataRequest, v1.Replica]
 	unsetReplicaMetadata       *connect.Client[v1.UnsetMetadataRequest, v1.Replica]
 	setReplicaKeep             *connect.Client[v1.SetReplicaKeepRequest, v1.Replica]
+	setReplicaOffsite          *connect.Client[v1.SetReplicaOffsiteRequest, v1.Replica]
+	recoverReplica             *connect.Client[v1.RecoverReplicaRequest, v1.Replica]
 	listReplicaExportLocations *connect.Client[v1.GetRequest, v1.ListExportLocationsResponse]
 	listDivergentCopies        *connect.Client[v1.ListDivergentCopiesRequest, v1.ListDivergentCopiesResponse]
 	getDivergentCopy           *connect.Client[v1.GetDivergentCopyRequest, v1.DivergentDetail]
@@ -1843,6 +1869,24 @@ func (c *replicaServiceClient) SetReplicaKeep(ctx context.Context, req *v1.SetRe
 	return nil, err
 }
 
+// SetReplicaOffsite calls tarn.v1.ReplicaService.SetReplicaOffsite.
+func (c *replicaServiceClient) SetReplicaOffsite(ctx context.Context, req *v1.SetReplicaOffsiteRequest) (*v1.Replica, error) {
+	response, err := c.setReplicaOffsite.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RecoverReplica calls tarn.v1.ReplicaService.RecoverReplica.
+func (c *replicaServiceClient) RecoverReplica(ctx context.Context, req *v1.RecoverReplicaRequest) (*v1.Replica, error) {
+	response, err := c.recoverReplica.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ListReplicaExportLocations calls tarn.v1.ReplicaService.ListReplicaExportLocations.
 func (c *replicaServiceClient) ListReplicaExportLocations(ctx context.Context, req *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {
 	response, err := c.listReplicaExportLocations.CallUnary(ctx, connect.NewRequest(req))
@@ -1953,6 +1997,12 @@ type ReplicaServiceHandler interface {
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
 	// Sets a retention policy for one replica. The policy stays with that replica across promotions.
 	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
+	// Replaces the settings of a replica on an off-site host.
+	SetReplicaOffsite(context.Context, *v1.SetReplicaOffsiteRequest) (*v1.Replica, error)
+	// Brings a share or group back from its off-site replica, after all other replicas were lost. It returns the
+	// new active replica, which is available when it has been filled. The lost replicas leave the state. The caller
+	// vouches that their hosts are off, unless those report that the datasets are missing.
+	RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
@@ -2082,6 +2132,18 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		connect.WithSchema(replicaServiceMethods.ByName("SetReplicaKeep")),
 		connect.WithHandlerOptions(opts...),
 	)
+	replicaServiceSetReplicaOffsiteHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceSetReplicaOffsiteProcedure,
+		svc.SetReplicaOffsite,
+		connect.WithSchema(replicaServiceMethods.ByName("SetReplicaOffsite")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServiceRecoverReplicaHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceRecoverReplicaProcedure,
+		svc.RecoverReplica,
+		connect.WithSchema(replicaServiceMethods.ByName("RecoverReplica")),
+		connect.WithHandlerOptions(opts...),
+	)
 	replicaServiceListReplicaExportLocationsHandler := connect.NewUnaryHandlerSimple(
 		ReplicaServiceListReplicaExportLocationsProcedure,
 		svc.ListReplicaExportLocations,
@@ -2166,6 +2228,10 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceUnsetReplicaMetadataHandler.ServeHTTP(w, r)
 		case ReplicaServiceSetReplicaKeepProcedure:
 			replicaServiceSetReplicaKeepHandler.ServeHTTP(w, r)
+		case ReplicaServiceSetReplicaOffsiteProcedure:
+			replicaServiceSetReplicaOffsiteHandler.ServeHTTP(w, r)
+		case ReplicaServiceRecoverReplicaProcedure:
+			replicaServiceRecoverReplicaHandler.ServeHTTP(w, r)
 		case ReplicaServiceListReplicaExportLocationsProcedure:
 			replicaServiceListReplicaExportLocationsHandler.ServeHTTP(w, r)
 		case ReplicaServiceListDivergentCopiesProcedure:
@@ -2257,6 +2323,14 @@ func (UnimplementedReplicaServiceHandler) UnsetReplicaMetadata(context.Context, 
 
 func (UnimplementedReplicaServiceHandler) SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.SetReplicaKeep is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) SetReplicaOffsite(context.Context, *v1.SetReplicaOffsiteRequest) (*v1.Replica, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.SetReplicaOffsite is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.RecoverReplica is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {

@@ -1,0 +1,156 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/agent/assigned"
+	"tarn/agent/offsite"
+	"tarn/controlplane/client"
+	"tarn/internal/extraspec"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// OffsiteConfig configures a host that only keeps copies (docs/use/offsite.md).
+type OffsiteConfig struct {
+	// Enabled must be true exactly if the host's certificate has the role offsite.
+	Enabled bool `toml:"enabled"`
+	// Hold is how long an order of the cluster waits before it destroys anything. Default 30 days.
+	Hold Span `toml:"hold"`
+	// Silence is how long the cluster may be silent before the host sends a notification. Default 3 days.
+	Silence Span `toml:"silence"`
+}
+
+// Span is a duration that may be written in days, as in "30d".
+type Span time.Duration
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *Span) UnmarshalText(text []byte) error {
+	d, err := extraspec.ParseAge(strings.ToLower(strings.TrimSpace(string(text))))
+	if err != nil {
+		return fmt.Errorf("%q is no time such as 30d or 12h: %w", text, err)
+	}
+	*s = Span(d)
+	return nil
+}
+
+func (o OffsiteConfig) defaults() OffsiteConfig {
+	const day = Span(24 * time.Hour)
+	return OffsiteConfig{Enabled: o.Enabled, Hold: cmp.Or(o.Hold, 30*day), Silence: cmp.Or(o.Silence, 3*day)}
+}
+
+func (c Config) offsiteDir() string { return filepath.Join(c.DataDir, "offsite") }
+
+// OpenOffsite gives root the copies on an off-site host. Call done afterwards.
+func OpenOffsite(cfg Config) (local offsite.Local, done func() error, err error) {
+	local.Dir = cfg.offsiteDir()
+	for _, p := range cfg.Pools {
+		local.Roots = append(local.Roots, cfg.root(p.Name))
+	}
+	if local.Ledger, err = offsite.ReadLedger(local.Dir); err != nil {
+		return local, nil, err
+	}
+	storage, err := rootStorage(cfg)
+	if err != nil {
+		return local, nil, err
+	}
+	local.Engine = storage
+	return local, storage.Close, nil
+}
+
+const (
+	// clockJump is the largest step of the wall clock that a running off-site agent accepts.
+	clockJump = time.Hour
+	// backupPiece limits the time for one piece of a backup.
+	backupPiece = 5 * time.Minute
+)
+
+// errClockJump ends the agent. The next one gets no orders unless its clock fits the certificates of the cluster.
+var errClockJump = errors.New("the clock has jumped, which could cut hold times short: the agent has to start again")
+
+// offsiteHost connects the guard of an off-site host to the agent.
+type offsiteHost struct {
+	*offsite.Guard
+	cfg   Config
+	peers *peers
+	// started has the wall clock and the monotonic clock of the agent's start.
+	started time.Time
+	purges  []*tarnv1.PurgeOrder
+}
+
+// newOffsiteHost returns nil unless the host is off-site.
+func newOffsiteHost(cfg Config, peers *peers, workers *workers) (*offsiteHost, error) {
+	if !cfg.Offsite.Enabled {
+		return nil, nil
+	}
+	guard, err := offsite.Open(offsite.Config{
+		Dir: cfg.offsiteDir(), Hold: time.Duration(cfg.Offsite.Hold), Silence: time.Duration(cfg.Offsite.Silence), Report: workers.report, Logger: cfg.Logger,
+	})
+	return &offsiteHost{Guard: guard, cfg: cfg, peers: peers, started: time.Now()}, err
+}
+
+// admit returns the whole of the assignments and purges that the guard lets through, after any answer of the cluster.
+func (o *offsiteHost) admit(set *assigned.Set, answer *tarnv1.AssignmentsResponse) (assigned.Change, []*tarnv1.PurgeOrder, error) {
+	now := time.Now()
+	if (now.Round(0).Sub(o.started) - now.Sub(o.started)).Abs() > clockJump {
+		return assigned.Change{}, nil, errClockJump
+	}
+	if !answer.GetUnchanged() {
+		o.purges = answer.GetPurges()
+	}
+	admitted, purges := o.Admit(now, set.All(), o.purges)
+	return assigned.Change{Revision: set.Revision, After: admitted, Whole: true}, purges, nil
+}
+
+// run keeps the backups and sends the notifications until ctx ends. o may be nil.
+func (o *offsiteHost) run(ctx context.Context) error {
+	if o == nil {
+		return nil
+	}
+	api, err := client.New(client.Config{Addresses: o.peers.control.client.Nodes(), Learns: true, TLS: o.peers.controlTLS(), Attempt: backupPiece, Logger: o.cfg.Logger})
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	return o.Run(ctx, api.Operator.ReadBackup, func(ctx context.Context, url string, began, ended []*tarnv1.Problem) error {
+		if o.cfg.Tell == nil {
+			return errors.ErrUnsupported
+		}
+		return o.cfg.Tell(ctx, url, o.peers.material.Identity().Cluster, o.cfg.Name, began, ended)
+	})
+}
+
+// callers returns one peer for each host that recovers a share from this one.
+func (w *workers) callers() (all []*tarnv1.Peer) {
+	for _, as := range w.assignments() {
+		all = append(all, as.GetPeers()...)
+	}
+	slices.SortFunc(all, func(a, b *tarnv1.Peer) int { return cmp.Compare(a.GetHostId(), b.GetHostId()) })
+	return slices.CompactFunc(all, func(a, b *tarnv1.Peer) bool { return a.GetHostId() == b.GetHostId() })
+}
+
+// isRecovered reports whether a replica is being filled from an off-site host.
+func isRecovered(as *tarnv1.Assignment) bool {
+	return as.GetSource() != nil && as.GetSource().GetAddress() == ""
+}
+
+// awaitParents returns how long a group's member in a recovery has to wait for the members above it. Containers
+// would otherwise take their names.
+func (w *workers) awaitParents(member *tarnv1.Assignment) time.Duration {
+	if !isRecovered(member) {
+		return 0
+	}
+	all := w.assignments()
+	for _, as := range all {
+		if as.GetDataset() != "" && strings.HasPrefix(member.GetDataset(), as.GetDataset()+"/") && !w.report(as.GetReplicaId()).GetReady() {
+			return time.Second + time.Duration(len(all))*5*time.Millisecond
+		}
+	}
+	return 0
+}

@@ -1,0 +1,108 @@
+package offsite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+const (
+	lookEvery = 5 * time.Second
+	// retryAfter is the pause after a failed backup or notification.
+	retryAfter = time.Minute
+	// bootPatience is how long a host that was off waits for the cluster before it calls that silent.
+	bootPatience = 10 * time.Minute
+	remindEvery  = 24 * time.Hour
+)
+
+// Teller sends a notification about problems to the receiver with a URL.
+type Teller func(ctx context.Context, url string, began, ended []*tarnv1.Problem) error
+
+// Run fetches backups and sends the host's own notifications until ctx ends.
+func (g *Guard) Run(ctx context.Context, read BackupReader, tell Teller) error {
+	w := &watch{Guard: g, tell: tell, started: time.Now()}
+	for {
+		pause := lookEvery
+		if err := errors.Join(w.notify(ctx), g.backUp(ctx, read)); err != nil && ctx.Err() == nil {
+			g.cfg.Logger.Warn("a backup of the control plane or a notification has failed", "err", err)
+			pause = retryAfter
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(pause):
+		}
+	}
+}
+
+// watch tells of the cluster's silence and of its orders to destroy data.
+type watch struct {
+	*Guard
+	tell    Teller
+	started time.Time
+}
+
+func (w *watch) notify(ctx context.Context) error {
+	url, err := os.ReadFile(filepath.Join(w.cfg.Dir, notifyFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	w.mu.Lock()
+	contact, told := w.ledger.Contact, w.ledger.SilenceTold
+	untold := slices.DeleteFunc(w.ledger.Waiting(), func(o *Order) bool { return o.Told || o.Kind == tarnv1.HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT })
+	began := w.heldProblem(untold)
+	w.mu.Unlock()
+	var ended []*tarnv1.Problem
+	silent := !contact.IsZero() && time.Since(contact) > w.cfg.Silence && time.Since(w.started) > min(w.cfg.Silence, bootPatience)
+	if silent && time.Since(told) > remindEvery {
+		began, told = append(began, silence(contact)), time.Now()
+	} else if time.Since(contact) <= w.cfg.Silence && !told.IsZero() {
+		ended, told = []*tarnv1.Problem{{Kind: tarnv1.ProblemKind_PROBLEM_KIND_HOME_SILENT}}, time.Time{}
+	}
+	if err == nil && len(began)+len(ended) > 0 {
+		err = w.tell(ctx, strings.TrimSpace(string(url)), began, ended)
+	}
+	if err != nil {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, o := range untold {
+		o.Told = true
+	}
+	w.ledger.SilenceTold = told
+	w.save()
+	return nil
+}
+
+func (w *watch) heldProblem(orders []*Order) []*tarnv1.Problem {
+	var all []*tarnv1.HeldOrder
+	for _, o := range orders {
+		all = append(all, o.Message(w.cfg.Hold))
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	return []*tarnv1.Problem{{
+		Kind: tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, Severity: tarnv1.Severity_SEVERITY_WARNING, Command: "tarn offsite list",
+		Text: "home has ordered the off-site host to destroy data: " + display.HeldOrders(all),
+	}}
+}
+
+func silence(contact time.Time) *tarnv1.Problem {
+	return &tarnv1.Problem{
+		Kind: tarnv1.ProblemKind_PROBLEM_KIND_HOME_SILENT, Severity: tarnv1.Severity_SEVERITY_WARNING, Since: timestamppb.New(contact), Command: "tarn doctor",
+		Text: fmt.Sprintf("home is silent: the off-site host has had no answer since %s", contact.Format(time.RFC3339)),
+	}
+}

@@ -1,0 +1,143 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"tarn/controlplane/gate"
+	"tarn/internal/display"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// maxEpoch bounds the epoch that an off-site host may claim, so that counting on cannot overflow.
+const maxEpoch = 1 << 47
+
+// SetReplicaOffsite implements tarnv1connect.ReplicaServiceHandler.
+func (s *replicas) SetReplicaOffsite(ctx context.Context, req *tarnv1.SetReplicaOffsiteRequest) (*tarnv1.Replica, error) {
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_SetReplicaOffsite{
+		SetReplicaOffsite: &raftv1.SetReplicaOffsite{Id: req.GetId(), Offsite: req.GetOffsite()},
+	}})
+}
+
+// RecoverReplica implements tarnv1connect.ReplicaServiceHandler.
+func (s *replicas) RecoverReplica(ctx context.Context, req *tarnv1.RecoverReplicaRequest) (*tarnv1.Replica, error) {
+	who := gate.From(ctx)
+	if req.GetDryRun() {
+		v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
+		if err = cmp.Or(err, s.checkLeading()); err != nil {
+			return nil, err
+		}
+		_, err = s.planRecovery(v, who, req)
+		from, _ := v.Replica(req.GetId())
+		return s.respond(who, from, err)
+	}
+	r, err := record[*tarnv1.Replica](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) { return s.planRecovery(v, who, req) }))
+	return s.respond(who, r, err)
+}
+
+func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.RecoverReplicaRequest) (*raftv1.Command, error) {
+	from, err := who.Replica(v, req.GetId())
+	if err != nil {
+		return nil, err
+	}
+	share, _ := v.Share(from.GetShareId())
+	if !raftfsm.IsOffsite(from) || !raftfsm.HasData(from) || raftfsm.IsMember(share) {
+		return nil, gate.Invalid("id", "is no complete off-site replica of a share or of a whole group")
+	}
+	name, pool, _ := strings.Cut(req.GetHost(), "#")
+	host, err := hostByRef(v, name)
+	if err != nil {
+		return nil, err
+	}
+	if host.GetState() != tarnv1.HostState_HOST_STATE_UP {
+		return nil, gate.Refused("", "host %s is not up yet: `tarn doctor` there says why", name)
+	}
+	owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
+	if pool == "" && len(host.GetPools()) == 1 {
+		pool = host.GetPools()[0].GetName()
+	}
+	c := &raftv1.BeginRecovery{FromReplicaId: from.GetId(), HostId: host.GetId(), Pool: cmp.Or(pool, owner.GetPool()), Epochs: map[string]uint64{}}
+	for _, m := range append(v.MembersOf(share), share) {
+		if err := s.checkLost(v, m); err != nil {
+			return nil, err
+		}
+		if source := v.Beside(m, from); raftfsm.HasData(source) {
+			said := s.freshReport(source, time.Now())
+			if said.GetHeadGuid() == 0 {
+				return nil, gate.Refused("", "%s has not reported its data of share %s: start that host and import its pool; `tarn doctor` there says more", from.GetHost(), quotedName(m))
+			}
+			c.Epochs[m.GetId()] = min(said.GetObservedEpoch(), maxEpoch)
+		}
+	}
+	return &raftv1.Command{Verb: &raftv1.Command_BeginRecovery{BeginRecovery: c}}, nil
+}
+
+// checkLost refuses unless each replica of a share at home is on a host that is down, or lacks its dataset.
+func (s *replicas) checkLost(v *raftfsm.View, share *tarnv1.Share) error {
+	for _, r := range v.ReplicasOfShare(share.GetId()) {
+		host, _ := v.Host(r.GetHostId())
+		said := s.freshReport(r, time.Now())
+		missing := said.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && !said.GetError().GetRetrying()
+		empty := r.GetId() != share.GetFencing().GetOwnerReplicaId() && said != nil && said.GetError().GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
+		switch {
+		case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || host.GetState() == tarnv1.HostState_HOST_STATE_DOWN:
+		case said.GetHeadGuid() != 0 || said.GetReady():
+			return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + quotedName(share) + " is not lost: " + host.GetName() + " has its data"}
+		case !missing && !empty:
+			return gate.Refused("", "host %s has not said whether it has the data of share %s: `tarn replica show %s` says more", host.GetName(), quotedName(share), r.GetId())
+		}
+	}
+	return nil
+}
+
+// heldOrders returns the orders that wait on an off-site host: those that it has reported, and the deletions that
+// it has not heard of.
+func (c *core) heldOrders(v *raftfsm.View, h *tarnv1.Host) (all []*tarnv1.HeldOrder) {
+	if !h.GetOffsite() {
+		return nil
+	}
+	heard := map[string]bool{}
+	if seen, ok := c.Soft.Host(h.GetId()); ok {
+		for _, o := range seen.HeldOrders {
+			all, heard[o.GetReplicaId()] = append(all, proto.CloneOf(o)), heard[o.GetReplicaId()] || o.GetKind() == tarnv1.HeldOrderKind_HELD_ORDER_KIND_DELETION
+		}
+	}
+	for o := range v.RemovalsOn(h.GetId()) {
+		if share, _ := v.Share(o.GetShareId()); !heard[o.GetReplicaId()] && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
+			all = append(all, &tarnv1.HeldOrder{Kind: tarnv1.HeldOrderKind_HELD_ORDER_KIND_DELETION, ShareId: o.GetShareId(), ShareName: share.GetName(), ReplicaId: o.GetReplicaId()})
+		}
+	}
+	return all
+}
+
+// heldOrdersOf returns the orders about one share that wait on any off-site host.
+func (c *core) heldOrdersOf(v *raftfsm.View, who gate.Caller, shareID string) (all []*tarnv1.HeldOrder) {
+	for h := range v.Hosts() {
+		for _, o := range c.heldOrders(v, h) {
+			if o.Host = h.GetName(); !who.IsOperator() {
+				o.Host, o.Detail = "", ""
+			}
+			if o.GetShareId() == shareID {
+				all = append(all, o)
+			}
+		}
+	}
+	return all
+}
+
+// checkHeldOrders adds a problem if orders wait on an off-site host, since an intruder may have given them.
+// Deleted snapshots are routine, and do not count.
+func (t *tally) checkHeldOrders(h *tarnv1.Host) {
+	all := slices.DeleteFunc(t.heldOrders(t.view, h), func(o *tarnv1.HeldOrder) bool { return o.GetKind() == tarnv1.HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT })
+	if len(all) > 0 {
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, about: aboutHost(h), command: "tarn runbook held order"},
+			"off-site host %s holds back orders to destroy data: %s; `tarn offsite list` there has all of them", h.GetName(), display.HeldOrders(all))
+	}
+}

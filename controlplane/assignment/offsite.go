@@ -1,0 +1,33 @@
+package assignment
+
+import (
+	"cmp"
+
+	"tarn/internal/extraspec"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// fillOffsite adapts the assignment of an off-site replica. Its host learns nothing about clients. In a recovery
+// it receives nothing, and the new owner may pull from it.
+func (f *facts) fillOffsite(a *tarnv1.Assignment, r *tarnv1.Replica) {
+	own := r.GetOffsite()
+	a.Offsite, a.Exports = &tarnv1.Offsite{Rpo: own.GetRpo(), Hours: own.GetHours()}, nil
+	a.Options.RateLimit = cmp.Or(own.GetRateLimit(), a.GetOptions().GetRateLimit())
+	for _, s := range f.snapshots {
+		if !s.GetDeleting() && s.GetGuid() != 0 {
+			a.Snapshots = append(a.Snapshots, &tarnv1.WantedSnapshot{SnapshotId: s.GetId(), Guid: s.GetGuid(), ManagedFrom: s.GetManagedFrom()})
+		}
+	}
+	if a.Peers = nil; !raftfsm.Recovering(f.share) {
+		return
+	}
+	a.Source = nil
+	for _, heir := range f.replicas {
+		if heir.GetId() == f.share.GetFencing().GetOwnerReplicaId() && r.GetId() == f.share.GetFencing().GetRecoveringFrom() {
+			a.Peers = []*tarnv1.Peer{{
+				ReplicaId: heir.GetId(), HostId: heir.GetHostId(), Address: sourceOf(heir, f.host).GetAddress(), Keep: extraspec.Keep(f.share, heir),
+			}}
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package reconcile
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/assignment"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// atHome returns the replicas that are not off-site.
+func (s *shareFacts) atHome() []*tarnv1.Replica {
+	if !slices.ContainsFunc(s.replicas, raftfsm.IsOffsite) {
+		return s.replicas
+	}
+	return slices.DeleteFunc(slices.Clone(s.replicas), raftfsm.IsOffsite)
+}
+
+// offsiteInSync reports whether an off-site replica is within its RPO, wherever its host is. It records in t when
+// the replica was last in step, so that its lag outlasts the leader and the host's absence.
+func (r *round) offsiteInSync(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) bool {
+	rpo, synced := assignment.ReplicaRPO(s.Share, rep), rep.GetOffsite().GetSyncedAt().AsTime()
+	if lag, known := r.obs.Lag(s.heard(rep.GetId())); known {
+		at := r.now.Add(-lag)
+		if at.Sub(synced).Abs() > min(max(rpo/16, 10*time.Second), time.Hour) {
+			t.SyncedAt = timestamppb.New(at)
+		}
+		synced = at
+	}
+	if rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+		rpo += syncHysteresis(rpo)
+	} else if report.GetResyncGeneration() < rep.GetResyncGeneration() {
+		return false
+	}
+	return r.now.Sub(synced) <= rpo
+}
+
+// endRecovery lets a share or group serve once its new owner has all that the off-site replica has.
+func (r *round) endRecovery(s *shareFacts) {
+	if !raftfsm.Recovering(s.Share) {
+		return
+	}
+	whole := s.Share
+	if raftfsm.IsMember(whole) {
+		whole, _ = r.view.Share(s.GetGroupId())
+	}
+	if r.recovered[whole.GetId()] {
+		return
+	}
+	r.recovered[whole.GetId()] = true
+	c := &raftv1.EndRecovery{ShareId: whole.GetId(), Epoch: whole.GetFencing().GetEpoch(), Heads: map[string]uint64{}}
+	for _, m := range append(r.view.MembersOf(whole), whole) {
+		if c.Heads[m.GetId()] = r.facts(m).recoveredHead(); c.GetHeads()[m.GetId()] == 0 {
+			return
+		}
+	}
+	r.propose(&raftv1.Command{Verb: &raftv1.Command_EndRecovery{EndRecovery: c}})
+}
+
+// recoveredHead returns the newest snapshot of a share that is being recovered if its owner has that, or else 0.
+func (s *shareFacts) recoveredHead() uint64 {
+	owner, source := s.report(s.owner()), s.report(s.fencing.GetRecoveringFrom())
+	for _, said := range []*tarnv1.ReplicaReport{owner, source} {
+		if !said.GetReady() || said.GetObservedEpoch() != s.fencing.GetEpoch() || said.GetHeadGuid() != source.GetHeadGuid() {
+			return 0
+		}
+	}
+	return owner.GetHeadGuid()
+}

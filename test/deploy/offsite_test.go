@@ -1,0 +1,162 @@
+package deploy
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// offsite has one server and an off-site host, which leaves, is attacked from home, and outlives that.
+func offsite(s *site) {
+	s1, box := s.add("s1", 1, true), s.add("box", 9, true)
+	s.seed(s1, box)
+	s.homeAlone(s1, box)
+	s.rotate(s1, box)
+	safe := s1.sh("tar -C /var/lib/tarn/pki -c ca.pem ca.key")
+	good := s.attack(s1, box)
+	s1.off()
+
+	box.until("grep 'home is silent' /var/told")
+	s.says(box.types("tarn offsite list"), "users/ann", "the deletion of the copy of share \"home\" waits")
+	box.types("tarn offsite mount home /mnt/home --at TIME", "TIME", good)
+	box.sh("grep yesterday /mnt/home/file; ! touch /mnt/home/new")
+	box.types("tarn offsite unmount /mnt/home")
+	s.rebuild(box, safe, good)
+}
+
+// receiver stands for a push service on the off-site host. It appends each request to /var/told.
+const receiver = `systemd-run --unit receiver python3 -c '
+import http.server as h
+class R(h.BaseHTTPRequestHandler):
+    def do_POST(s):
+        with open("/var/told", "ab") as f: f.write(s.rfile.read(int(s.headers["Content-Length"])))
+        s.send_response(200); s.end_headers()
+h.HTTPServer(("127.0.0.1", 8080), R).serve_forever()'`
+
+func (s *site) seed(s1, box *server) {
+	s1.sh(`zfs create tank/home; chmod 777 /tank/home; echo old >/tank/home/file; for d in "" /ann /ann/mail; do zfs create tank/users$d; echo "in $d" >/tank/users$d/file; done`)
+	s1.types("tarn setup --pool tank")
+	box.refuses("tarn setup --offsite --pool tank --join "+s.token, "would make the machine a full member")
+	s1.types("tarn setup --invite --offsite")
+	box.refuses("tarn setup --witness --join "+s.token, "is for an off-site host")
+	box.types("tarn setup --join TOKEN --pool tank")
+	box.refuses("tarn join --dir /tmp/again --address 192.0.2.1:7400 "+strings.Split(s.token, "+")[0], "token")
+	box.sh(`! { find /etc/tarn /var/lib/tarn* -name ca.key -o -name 'gossip*' -o -name client.toml; ss -Hlntup | grep '"tarn"' | grep -v 127.0.0.1; } | grep .`)
+	box.sh(`sed -i 's/^hold = .*/&\nsilence = "45s"/' /etc/tarn/agent.toml; systemctl restart tarn-agent; ` + receiver)
+	box.until("ss -Hlnt | grep 8080")
+	box.types("tarn offsite notify URL", "URL", "http://127.0.0.1:8080/")
+
+	s.says(s1.types("tarn replicate -r tank/users --to box"), "its off-site copy on box#tank keeps the history 90d:1d")
+	s1.sh("tarn share manage tank/home --host s1 --name home --type replicated --wait; tarn access allow home 192.0.2.0/24 --wait; tarn share set home -e revert_to_snapshot_support=true")
+	s1.refuses("tarn replica create home", "off-site")
+	s1.refuses("tarn replica create home --only-host box --hours 22:00-25:00", "as in 22:00-06:00")
+	s1.refuses("tarn replica create home --only-host box --rpo 1h --hours 22-6", "missed every day")
+	closed := fmt.Sprintf("%02d:00-%02d:00", (time.Now().UTC().Hour()+3)%24, (time.Now().UTC().Hour()+11)%24)
+	s1.types("tarn replica create home --only-host box --rpo 24h --keep 90d:1d,1825d:30d --hours 22:00-06:00", "22:00-06:00", closed)
+	s1.sh("tarn snapshot create home --name first --wait; tarn replica show home/box | grep 'status  *creating'")
+	s1.sh("tarn replica set home/box --hours always")
+	s1.until("tarn replica show home/box | grep in_sync")
+	s1.types("tarn replica set home/box --hours 22:00-06:00 --rate-limit 2M", "22:00-06:00", "always")
+	s1.refuses("tarn replica promote home/box --force --reason test", "never promoted")
+	box.sh("! grep tank/tarn /proc/mounts")
+}
+
+// behindNAT moves a server to a network from which the client's machine masquerades it.
+func (s *site) behindNAT(v *server) {
+	run(s.t.T, "nsenter", "--target", s.client.holder, "--net", "sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
+	s.client.sh(fmt.Sprintf(`ip link set %s nomaster; ip address add 10.9.0.1/24 dev %[1]s;
+		nft 'add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }; add rule ip nat out ip saddr 10.9.0.0/24 masquerade'
+		nft 'add chain ip nat wall { type filter hook forward priority 0; }; add rule ip nat wall oifname %[1]s ct state new drop'`, v.name))
+	v.sh("ip address flush dev eth0; ip address add 10.9.0.2/24 dev eth0; ip route add default via 10.9.0.1")
+}
+
+// homeAlone boots and changes home while the off-site host travels.
+func (s *site) homeAlone(s1, box *server) {
+	box.sh("zfs snapshot tank@flush")
+	box.off()
+	s1.sh("zfs snapshot tank@flush")
+	s1.off()
+	s1.on()
+	s1.takesWrites(home)
+	s1.sh(`tarn access allow home 198.51.100.0/24 --wait; tarn snapshot delete first --wait; tarn snapshot create home --name second --wait
+		zfs create tank/users/bob; echo bob >/tank/users/bob/file; echo yesterday >/tank/home/file`)
+	s1.until("tarn host list | grep 'box .*away' && tarn replica list --share home | grep 'in_sync .*box'")
+	box.on()
+	s.behindNAT(box)
+	box.sh(receiver)
+	s1.until("tarn group show users | grep 'users/bob .*box in_sync'")
+	s1.until("tarn share history home 2>&1 | grep 'on box, the deletion of the snapshot' && tarn check")
+	box.types("tarn doctor")
+}
+
+func (s *site) rotate(s1, box *server) {
+	box.sh("truncate -s 8G /var/usb1; zpool create usb1 /var/usb1; tarn setup --pool usb1")
+	s1.sh("head -c 6M /dev/urandom >/tank/home/large; tarn snapshot create home --name large --wait; tarn replica create home --only-host box#usb1 --rpo 14d --rate-limit 20K")
+	s1.until("tarn replica list --share home | grep -E 'usb1 .*(full|incremental)'")
+	box.sh("systemd-run --unit eject -p StandardOutput=file:/var/eject tarn pool eject usb1")
+	box.until("grep 'waiting for the transfers' /var/eject && zpool list usb1")
+	s1.sh("tarn replica set home/box#usb1 --rate-limit 10M")
+	box.until("grep 'is exported' /var/eject")
+	box.sh("tarn doctor; ! zpool list usb1")
+	box.types("zpool import usb1", "import", "import -d /var")
+	s1.until("tarn replica list --share home | grep 'in_sync .*usb1'")
+	box.types("tarn pool eject usb1")
+	s1.until("tarn pool list | grep -i 'usb1.*unavail' && tarn check")
+	box.sh("zpool import -d /var usb1")
+	s1.sh("tarn replica delete $(tarn replica list --share home | awk '/usb1/ { print $1 }') --wait")
+	s1.until("tarn status | grep 'box holds back orders to destroy data: the deletion of the copy'")
+	box.types("tarn offsite release")
+	box.until("test $(zfs list -rH usb1/tarn | grep -vc '/[.]') = 1")
+}
+
+// attack spoils the files, and deletes and purges all that an operator can reach. It returns a time before that.
+func (s *site) attack(s1, box *server) (good string) {
+	s1.sh("tarn snapshot create home --name third --wait; tarn replica resync home/box --wait")
+	good = strings.TrimSpace(s1.sh("now=$(date -u +%FT%TZ); until [ $(date -u +%FT%TZ) != $now ]; do :; done; echo $now"))
+	box.until("! tarn offsite list | grep ' -$'")
+	s1.sh(`tarn replica set home/box --keep none; echo spoilt >/tank/home/file; tarn replica resync home/box --wait
+		for name in second large third; do tarn snapshot delete $name --wait; done`)
+	s1.until("tarn share history home 2>&1 | grep 'the end of the rule \"1825d:30d\"'")
+	s1.sh("tarn replica delete home/box --wait; tarn share delete home --wait; tarn replica unmanage users/box --wait")
+	s1.until("test $(tarn host orphans list | grep -c box) -ge 4")
+	s1.sh("for id in $(tarn -q host orphans list); do tarn host orphans purge $id --reason attack --yes; done")
+	box.until("test $(tarn offsite list 2>&1 | grep -c 'the deletion of the copy') = 5 && grep 'ordered the off-site host to destroy' /var/told")
+	return good
+}
+
+// rebuild restores home on a new server, from the off-site host that is still behind NAT.
+func (s *site) rebuild(box *server, safe, good string) {
+	s1 := s.add("s1", 2, true)
+	backup := box.sh("cat $(tarn offsite list 2>/dev/null | awk 'NR > 1 { print $NF }' | sort | head -1)")
+	if strings.Contains(backup, "192.0.2") {
+		s.t.Error("the backup is not encrypted")
+	}
+	s1.feed("cat >/root/backup", backup)
+	s1.feed("mkdir /root/safe; tar -C /root/safe -x", safe)
+	s1.types("tarn setup --pool tank")
+	s1.refuses("tarn restore /root/backup", "another ca.key")
+	_, advice, _ := strings.Cut(s1.types("tarn restore BACKUP --ca SAFE", "BACKUP", "/root/backup", "SAFE", "/root/safe"), "address is new:\n")
+	box.refuses("tarn setup --rejoin "+s.token, "must not get to an off-site host")
+	box.sh(strings.Split(advice, "\n")[0])
+	const first = "zfs get -rHp -o name,value createtxg tank/tarn | grep -v @"
+	before := box.sh(first)
+	s1.types("tarn offsite recover box")
+	s1.sh("grep 'in /ann/mail' /tank/users/ann/mail/file; grep bob /tank/users/bob/file")
+	path := strings.TrimSpace(s1.sh("tarn replica show home/s1 | awk '/^mountpoint/ { print $2 }'"))
+	s1.takesWrites(path)
+	s1.sh("echo after >/tank/users/ann/file; tarn replica resync users/box --wait; tarn replica resync home/box#tank --wait")
+	s.says(box.sh(first), before)
+	box.sh("tarn offsite mount users/ann /mnt/ann; grep after /mnt/ann/file; ! tarn offsite list 2>&1 | grep -E 'deletion of the copy|divergent'")
+	s1.sh("tarn share create past --from home --at " + good + " --wait; grep yesterday $(tarn replica show past/s1 | awk '/^mountpoint/ { print $2 }')/file")
+	box.until("grep -i 'resolved' /var/told")
+}
+
+// feed runs a script with data on its standard input.
+func (v *server) feed(script, data string) {
+	v.t.Helper()
+	cmd := v.command(v.t.Context(), "sh", "-ec", script)
+	cmd.Stdin = strings.NewReader(data)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		v.t.Fatalf("%s: %v: %s", script, err, out)
+	}
+}

@@ -1,0 +1,139 @@
+package scale
+
+import (
+	"flag"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+var (
+	binary   = flag.String("tarn", "../../bin/tarn", "the program that the nodes run")
+	hosts    = flag.Int("hosts", 1000, "number of hosts")
+	replicas = flag.Int("replicas", 20_000, "number of replicas, two for each share")
+	deaths   = flag.Int("deaths", 100, "number of hosts that die at once, all in one zone")
+	stretch  = flag.Int("stretch", 1, "factor for the times of leases and reports, to fit a larger cluster on few cores")
+	rest     = flag.Duration("rest", time.Minute, "how long the cluster is watched at rest")
+	patience = flag.Duration("patience", 20*time.Minute, "time limit of each step")
+	profiles = flag.String("profiles", "", "directory for a processor profile of the leader in each step")
+)
+
+// BenchmarkFleet fills a cluster, and measures it at rest, in a change of leader, and while hosts die.
+func BenchmarkFleet(b *testing.B) {
+	f := newFleet(b)
+	f.step("hosts", func() { f.addHosts(*hosts) })
+	f.step("fill", func() { f.addShares(*replicas / 2) })
+	f.step("rest", f.atRest)
+	f.step("ask", f.ask)
+	f.step("election", f.replaceLeader)
+	f.step("deaths", f.loseHosts)
+	b.ReportMetric(0, "ns/op")
+}
+
+func (f *fleet) report(value float64, unit string) {
+	fmt.Printf("  %s: %.3g\n", unit, value)
+	f.b.ReportMetric(value, unit)
+}
+
+// step runs one part of the benchmark, and prints its figures at once.
+func (f *fleet) step(name string, do func()) {
+	fmt.Println(name)
+	if *profiles != "" {
+		go f.profile(name)
+	}
+	begun := time.Now()
+	lapses, reserve := f.watchLeases(do)
+	fmt.Printf("  took %.1f s; %d renewals were late, and the closest had %.1f s left\n", time.Since(begun).Seconds(), lapses, reserve.Seconds())
+	f.b.ReportMetric(float64(lapses), name+"-late-leases")
+}
+
+// profile saves the next half minute of all nodes that run.
+func (f *fleet) profile(step string) {
+	for _, n := range f.nodes {
+		go func() {
+			if resp, err := http.Get("http://" + n.Admin() + "/debug/pprof/profile"); err == nil {
+				defer resp.Body.Close()
+				data, _ := io.ReadAll(resp.Body) // a node that is killed leaves none
+				_ = os.WriteFile(filepath.Join(*profiles, step+"-"+n.Name+".pprof"), data, 0o600)
+			}
+		}()
+	}
+}
+
+func (f *fleet) atRest() {
+	leader, follower := f.leader()
+	index, begun := f.status().GetAppliedIndex(), time.Now()
+	led, _ := f.usage(leader)
+	followed, _ := f.usage(follower)
+	pause(f.b.Context(), *rest, nil)
+	leads, memory := f.usage(leader)
+	follows, _ := f.usage(follower)
+	took := time.Since(begun)
+	f.report(float64(f.status().GetAppliedIndex()-index)/took.Minutes(), "entries/min")
+	f.report((leads-led).Seconds()/took.Seconds(), "leader-cores")
+	f.report((follows-followed).Seconds()/took.Seconds(), "follower-cores")
+	f.report(memory, "leader-MiB")
+}
+
+// ask times the status, and the first load of the overview page from the leader.
+func (f *fleet) ask() {
+	leader, _ := f.leader()
+	begun := time.Now()
+	f.status()
+	f.report(time.Since(begun).Seconds(), "status-s")
+
+	user, err := f.api.Operator.CreateUser(f.b.Context(), &tarnv1.CreateUserRequest{Name: "watcher", Role: "operator"})
+	f.must(err)
+	conf := f.trust.ClientConfig(identity.RoleControl)
+	conf.GetClientCertificate = nil
+	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: conf}}
+	defer browser.CloseIdleConnections()
+	browser.Jar, _ = cookiejar.New(nil) // it never fails
+	begun = time.Now()
+	resp, err := browser.PostForm("https://"+leader.Address()+"/ui/login", url.Values{"token": {user.GetToken()}})
+	f.must(err)
+	defer resp.Body.Close()
+	page, err := io.ReadAll(resp.Body)
+	if f.must(err); !strings.Contains(string(page), fmt.Sprint("of ", *replicas/2)) {
+		f.b.Errorf("the overview does not count all shares: %s: %.3000s", resp.Status, page)
+	}
+	f.report(time.Since(begun).Seconds(), "overview-s")
+}
+
+// replaceLeader kills the leader, and starts it again when the hosts have had the time to find the next.
+func (f *fleet) replaceLeader() {
+	leader, _ := f.leader()
+	f.must(f.Kill(f.b.Context(), leader.Name))
+	pause(f.b.Context(), 2*leaseWait(), nil)
+	f.must(f.Start(leader.Name))
+	f.await("the former leader has caught up", func(s *tarnv1.ClusterStatus) bool {
+		return len(s.GetProblemDetails()) == 0 && int(s.GetHostsUp()) == *hosts
+	})
+}
+
+// loseHosts stops hosts of one zone, and waits until other hosts have the leases of all their shares.
+func (f *fleet) loseHosts() {
+	dead := map[*host]bool{}
+	for i := 0; i < len(f.hosts) && len(dead) < *deaths; i += zones {
+		dead[f.hosts[i]] = true
+		f.hosts[i].stop()
+	}
+	begun := time.Now()
+	f.report(float64(f.servedBy(dead)), "lost-shares")
+	for f.servedBy(dead) > 0 && pause(f.b.Context(), 250*time.Millisecond, nil) {
+		if time.Since(begun) > *patience {
+			f.b.Fatalf("%d shares have not failed over; the status is %.2000v", f.servedBy(dead), f.status())
+		}
+	}
+	f.report(time.Since(begun).Seconds(), "failover-s")
+}
