@@ -12,8 +12,28 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// checkEntries reads and verifies every log entry in the file. Its pages must have passed checkPages.
-func checkEntries(path string) (err error) {
+// logBucket is where raft-boltdb keeps the entries, each under its index in big-endian order.
+const logBucket = "logs"
+
+// entryIndexes lists the entries of a file that has passed checkPages. They may have gaps, which
+// checkHistory judges.
+func entryIndexes(tx *bbolt.Tx) (indexes []uint64, err error) {
+	entries := tx.Bucket([]byte(logBucket))
+	if entries == nil {
+		return nil, errors.New("the bucket of the entries is missing")
+	}
+	err = entries.ForEach(func(key, _ []byte) error {
+		if len(key) != 8 {
+			return fmt.Errorf("an entry has a key of %d bytes", len(key))
+		}
+		indexes = append(indexes, binary.BigEndian.Uint64(key))
+		return nil
+	})
+	return indexes, err
+}
+
+// checkEntries reads and verifies the log entries with the given indexes.
+func checkEntries(path string, indexes []uint64) (err error) {
 	db, err := raftboltdb.New(raftboltdb.Options{
 		Path: path, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: lockWait}, MsgpackUseNewTimeFormat: true,
 	})
@@ -26,7 +46,12 @@ func checkEntries(path string) (err error) {
 		}
 		err = errors.Join(err, db.Close())
 	}()
-	return checkLog(sealedLog{db})
+	for _, index := range indexes {
+		if err := (sealedLog{db}).GetLog(index, &raft.Log{}); err != nil {
+			return fmt.Errorf("read entry %d: %w", index, err)
+		}
+	}
+	return nil
 }
 
 // Layout of the first two pages of a bbolt file: a header, then the meta record, which
@@ -77,8 +102,11 @@ func metaIntact(page []byte) bool {
 }
 
 // checkHistory returns ErrTorn if the state cannot be rebuilt from the directory: there is neither a
-// usable snapshot nor a log from the first entry, or there is a gap between the newest usable snapshot
-// and the log. raft would start anyway, and silently lack those entries.
+// usable snapshot nor a log from the first entry, or an entry after the newest usable snapshot is
+// missing. raft would start anyway, and silently lack those entries.
+//
+// A gap that the snapshot covers is no damage. raft leaves one when a follower installs its leader's
+// snapshot, since it keeps the follower's older entries.
 func checkHistory(logs raft.LogStore, snaps raft.SnapshotStore, cfg Config) error {
 	upTo, err := usableSnapshot(snaps, cfg)
 	if err != nil {
@@ -93,6 +121,22 @@ func checkHistory(logs raft.LogStore, snaps raft.SnapshotStore, cfg Config) erro
 		return fmt.Errorf("%w: the log begins at entry %d and the newest whole snapshot ends at %d", ErrTorn, first, upTo)
 	case first == 0 && upTo == 0:
 		return checkNoSnapshots(snaps)
+	}
+	return checkEntriesAfter(logs, upTo)
+}
+
+// checkEntriesAfter returns ErrTorn if the log has a gap after the given index.
+func checkEntriesAfter(logs raft.LogStore, index uint64) error {
+	last, err := logs.LastIndex()
+	if err != nil {
+		return fmt.Errorf("find last entry: %w", err)
+	}
+	for i := index + 1; i <= last; i++ {
+		if err := logs.GetLog(i, &raft.Log{}); errors.Is(err, raft.ErrLogNotFound) {
+			return fmt.Errorf("%w: %s: entry %d of %d is missing, and the newest whole snapshot ends at %d", ErrTorn, dbFile, i, last, index)
+		} else if err != nil {
+			return fmt.Errorf("read entry %d: %w", i, err)
+		}
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"runtime"
@@ -153,25 +152,4 @@ func seal(l *raft.Log) []byte {
 	out[0] = sealMark
 	binary.BigEndian.PutUint32(out[1:], sum)
 	return out
-}
-
-// checkLog reads every entry, and returns an error if one is missing or corrupt.
-func checkLog(logs raft.LogStore) error {
-	first, err := logs.FirstIndex()
-	if err != nil {
-		return fmt.Errorf("find first entry: %w", err)
-	}
-	last, err := logs.LastIndex()
-	if err != nil {
-		return fmt.Errorf("find last entry: %w", err)
-	}
-	for i := first; i <= last && i > 0; i++ {
-		var l raft.Log
-		if err := logs.GetLog(i, &l); errors.Is(err, raft.ErrLogNotFound) {
-			return fmt.Errorf("entry %d of %d to %d is missing", i, first, last)
-		} else if err != nil {
-			return fmt.Errorf("read entry %d: %w", i, err)
-		}
-	}
-	return nil
 }

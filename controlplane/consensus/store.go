@@ -144,9 +144,15 @@ func checkDB(path string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", ErrTorn, dbFile, err)
 	}
-	err = errors.Join(db.View(func(tx *bbolt.Tx) error { return checkPages(tx, info.Size()) }), db.Close())
-	if err == nil {
-		err = errors.Join(checkMetas(path, info.Size()), checkEntries(path))
+	var indexes []uint64
+	err = db.View(func(tx *bbolt.Tx) (err error) {
+		if err = checkPages(tx, info.Size()); err == nil {
+			indexes, err = entryIndexes(tx)
+		}
+		return err
+	})
+	if err = errors.Join(err, db.Close()); err == nil {
+		err = errors.Join(checkMetas(path, info.Size()), checkEntries(path, indexes))
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", ErrTorn, dbFile, err)
