@@ -142,18 +142,24 @@ func TestGoldenLog7(t *testing.T) {
 	}
 }
 
-// TestReleasedLog has every refusal of the first release (commit c0f5323), whose build wrote it,
-// with the SHA-256 of the snapshot that it ended in: audit records have their texts.
+// TestReleasedLog replays logs that released builds wrote. Each has the SHA-256 of the snapshot that it
+// ended in, and so of the texts of its refusals, which are in the audit records.
 func TestReleasedLog(t *testing.T) {
-	data, err := os.ReadFile("testdata/released.log")
-	if err != nil {
-		t.Fatal(err)
-	}
-	f, want := replay(t, 1, data)
-	if got := fmt.Sprintf("%x", sha256.Sum256(dump(t, f.View()))); got != want || f.View().CommandVersion() != Version6 {
-		t.Errorf("version %d, halted %v, another state than it had", f.View().CommandVersion(), f.Halted())
-		for r := range f.View().AuditRecords(0) {
-			t.Log(r.GetAction(), r.GetResult(), r.GetMessage())
+	for name, version := range map[string]uint32{
+		"released":         Version6, // every refusal of c0f5323
+		"released8-group":  Version8, // of d900d7c: a member leaves while a snapshot waits for it
+		"released8-mirror": Version8, // of d900d7c: a replica is deleted before its replacement runs
+	} {
+		data, err := os.ReadFile("testdata/" + name + ".log")
+		if err != nil {
+			t.Fatal(err)
+		}
+		f, want := replay(t, 1, data)
+		if got := fmt.Sprintf("%x", sha256.Sum256(dump(t, f.View()))); got != want || f.View().CommandVersion() != version {
+			t.Errorf("%s: version %d, halted %v, another state than it had", name, f.View().CommandVersion(), f.Halted())
+			for r := range f.View().AuditRecords(0) {
+				t.Log(r.GetAction(), r.GetResult(), r.GetMessage())
+			}
 		}
 	}
 }

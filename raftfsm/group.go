@@ -96,17 +96,19 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 			return refuse(FailedPrecondition, "dataset", "the tree %s overlaps %s of host %s, which is group %q", root, name, h.GetName(), other.GetName())
 		}
 	}
-	return CheckGroupSpecs(s.GetReplicationType(), s)
+	return tx.s.CheckGroupSpecs(s.GetReplicationType(), s)
 }
 
 // CheckGroupSpecs refuses a share, of the given replication type, that cannot be the share of a group.
-func CheckGroupSpecs(kind tarnv1.ReplicationType, s *tarnv1.Share) *Error {
+func (s *state) CheckGroupSpecs(kind tarnv1.ReplicationType, share *tarnv1.Share) *Error {
 	switch {
 	case kind != tarnv1.ReplicationType_REPLICATION_TYPE_DR:
 		return refuse(FailedPrecondition, "share_type", "the copies of a group are not mounted: it needs replication_type=dr")
-	case s.GetShareNetworkId() != "":
+	case WantsAddress(share) && s.minVersion < Version9:
+		return refuse(FailedPrecondition, "share_type", "a group cannot have a service address until all control-plane nodes are upgraded")
+	case share.GetShareNetworkId() != "":
 		return refuse(FailedPrecondition, "share_network", "a group cannot be in a share network")
-	case WantsAddress(s) && s.GetTree().GetContainer():
+	case WantsAddress(share) && share.GetTree().GetContainer():
 		return refuse(FailedPrecondition, "share_type", "the root of this group is a container, which clients cannot mount at a service address")
 	}
 	return nil

@@ -101,7 +101,7 @@ func (tx *txn) spreadToGroup(group *tarnv1.Share, members []*tarnv1.Share, args 
 	now, _ := tx.s.Share(group.GetId())
 	switch c := args.(type) {
 	case *raftv1.SetShareSpecs:
-		return CheckGroupSpecs(now.GetReplicationType(), now)
+		return tx.s.CheckGroupSpecs(now.GetReplicationType(), now)
 	case *raftv1.CreateSnapshot:
 		snap, _ := tx.s.Snapshot(c.GetSnapshot().GetId())
 		if snap.GetFromHistory() || snap.GetManagedFrom() != "" {

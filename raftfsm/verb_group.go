@@ -95,10 +95,12 @@ func followSpecs(m, group *tarnv1.Share, encrypted bool) {
 	m.SnapshotSupport, m.RevertToSnapshotSupport = group.GetSnapshotSupport(), group.GetRevertToSnapshotSupport()
 	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && !encrypted
 	m.AccessRevision = max(m.GetAccessRevision(), group.GetAccessRevision())
-	for _, key := range []string{
-		extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey, extraspec.AddressKey, extraspec.AddressPoolKey,
-	} {
+	for _, key := range []string{extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey} {
 		delete(m.ExtraSpecs, key)
+	}
+	if WantsAddress(group) { // never below Version9
+		delete(m.ExtraSpecs, extraspec.AddressKey)
+		delete(m.ExtraSpecs, extraspec.AddressPoolKey)
 	}
 	if encrypted {
 		m.ExtraSpecs[extraspec.EncryptionKey], m.ExtraSpecs[extraspec.FromSnapshotKey] = "true", "false"
@@ -155,6 +157,9 @@ func (tx *txn) dismissMember(m *tarnv1.Share) {
 
 // recountSnapshots keeps the snapshots of a group that are not complete yet from waiting for former members.
 func (tx *txn) recountSnapshots(group *tarnv1.Share) {
+	if tx.s.minVersion < Version9 {
+		return
+	}
 	for _, whole := range slices.Collect(tx.s.SnapshotsOfShare(group.GetId())) {
 		parts := append(tx.s.MemberSnapshots(whole), whole)
 		if int(whole.GetGroupSize()) <= len(parts) || !slices.ContainsFunc(parts, func(p *tarnv1.Snapshot) bool { return p.GetGuid() == 0 }) {

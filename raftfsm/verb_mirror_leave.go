@@ -101,7 +101,7 @@ func (s *state) Survivor(share *tarnv1.Share, r *tarnv1.Replica, force bool) (*t
 		return stays, nil
 	case Unsettled(share):
 		return nil, refuseUnsettled("id")
-	case len(marking) > 0 && len(InSlots(share, SlotComplete)) > 1:
+	case s.minVersion >= Version9 && len(marking) > 0 && len(InSlots(share, SlotComplete)) > 1:
 		// The brick that stays may have to heal from the other, and a heal needs three running bricks.
 		return nil, refuse(FailedPrecondition, "id", "replica %[1]s has not begun to be filled; try again in a moment, or if it cannot begin, run: tarn replica create %[2]s --replaces %[1]s", marking[0], share.GetId())
 	case !s.isWorking(stays):

@@ -30,11 +30,13 @@ const (
 	// Version8 adds retention policies per replica, and shares, snapshots and reverts that start from
 	// a state in a share's history. It also adds persistent resets, tarn:replicas, forced quotas,
 	// Replica.behind_since, audit hashes without the texts of refusals, writable shares, the
-	// record of promotions, drains with a target, notifications, replicas in place, share groups, and
-	// off-site hosts.
+	// record of promotions, drains with a target, notifications, replicas in place, and share groups.
 	Version8 = 8
+	// Version9 adds off-site hosts, recovery from them, and service addresses of groups. A group's snapshot
+	// no longer waits for a member that has left, and a writable share keeps its replicas until a replacement runs.
+	Version9 = 9
 	// CommandVersion is the newest version of Command that this build understands.
-	CommandVersion = Version8
+	CommandVersion = Version9
 )
 
 // VersionOf returns the command version that the cluster must have before cmd may be proposed. A
@@ -52,7 +54,10 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if usesHistory(cmd) || usesWantedReplicas(cmd) || usesMirror(cmd) || usesPlace(cmd) || usesGroup(cmd) || usesOffsite(cmd) || cmd.GetPutQuota().GetForce() ||
+	if share := cmd.GetCreateShare().GetShare(); usesOffsite(cmd) || share.GetTree() != nil && WantsAddress(share) {
+		return Version9
+	}
+	if usesHistory(cmd) || usesWantedReplicas(cmd) || usesMirror(cmd) || usesPlace(cmd) || usesGroup(cmd) || cmd.GetPutQuota().GetForce() ||
 		cmd.GetSetHostAdminState().GetEndAddresses() || cmd.GetSetHostAdminState().GetTarget() != nil || cmd.GetResetReplicaState().GetHold() != nil {
 		return Version8
 	}

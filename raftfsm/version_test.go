@@ -36,6 +36,9 @@ var versionSeven = []string{
 	"delete_address_pool", "put_share_network", "delete_share_network",
 }
 
+// versionEight are those that the third release knew besides.
+var versionEight = []string{"set_replica_keep", "change_group", "add_receiver", "delete_receiver", "put_outbox"}
+
 // TestEveryVerbHasItsVersion: whoever adds a verb gets the newest version for it, and
 // whoever raises the version writes down here what the one before knew.
 func TestEveryVerbHasItsVersion(t *testing.T) {
@@ -57,6 +60,9 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 		}
 		if slices.Contains(versionSeven, string(fd.Name())) {
 			want = Version7
+		}
+		if slices.Contains(versionEight, string(fd.Name())) {
+			want = Version8
 		}
 		if got := VersionOf(c); got != want {
 			t.Errorf("%s needs version %d, want %d", fd.Name(), got, want)
@@ -81,6 +87,16 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 	} {
 		if got := VersionOf(wrap(t, verb)); got != Version8 {
 			t.Errorf("%s: version %d, want 8", name, got)
+		}
+	}
+	for name, verb := range map[string]any{
+		"off-site host":       &raftv1.RegisterHost{Host: &tarnv1.Host{Offsite: true}},
+		"off-site replica":    &raftv1.CreateReplica{Replica: &tarnv1.Replica{Offsite: &tarnv1.Offsite{}, Keep: "none"}},
+		"off-site invitation": &raftv1.PutJoinToken{Token: &raftv1.JoinToken{Role: "offsite"}},
+		"address of a group":  &raftv1.CreateShare{Share: &tarnv1.Share{Tree: &tarnv1.Tree{}, ExtraSpecs: map[string]string{"tarn:address_pool": "front"}}},
+	} {
+		if got := VersionOf(wrap(t, verb)); got != Version9 {
+			t.Errorf("%s: version %d, want 9", name, got)
 		}
 	}
 }
@@ -157,5 +173,16 @@ func TestOutcomesAreInTheHash(t *testing.T) {
 	}
 	if !errors.Is(b.Halted(), errHash) || b.Checked() != 0 {
 		t.Errorf("the other node: halted %v, checked %d", b.Halted(), b.Checked())
+	}
+}
+
+// A node of Version8 refuses it, and all nodes must decide alike.
+func TestGroupHasNoAddressBelowVersion9(t *testing.T) {
+	group := &tarnv1.Share{Tree: &tarnv1.Tree{}, ExtraSpecs: map[string]string{"tarn:address_pool": "front"}}
+	for version, refused := range map[uint32]bool{Version8: true, Version9: false} {
+		err := (&state{minVersion: version}).CheckGroupSpecs(tarnv1.ReplicationType_REPLICATION_TYPE_DR, group)
+		if (err != nil) != refused || refused && err.Field != "share_type" {
+			t.Errorf("version %d: %v", version, err)
+		}
 	}
 }

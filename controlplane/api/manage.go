@@ -70,7 +70,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 	if req.GetTree().GetContainer() {
 		share.InPlace, share.Path, share.SizeGib, replica.ManagedFrom, replica.Container = false, "", 1, "", req.GetDataset()
 	}
-	if refusal := raftfsm.CheckGroupSpecs(specs.ReplicationType, share); refusal != nil && share.GetTree() != nil {
+	if refusal := v.CheckGroupSpecs(specs.ReplicationType, share); refusal != nil && share.GetTree() != nil {
 		return nil, nil, refusal
 	}
 	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateShare{CreateShare: &raftv1.CreateShare{Share: share, Replica: replica}}}

@@ -122,6 +122,19 @@ func TestDeletionWaitsUntilAReplacementRuns(t *testing.T) {
 	}
 }
 
+// TestRandomMirror found this: the share stayed at two replicas, one of them leaving for ever.
+func TestDeletingAReplacementOnADeafHost(t *testing.T) {
+	w := three(t)
+	w.deaf["d"] = true
+	if err := w.replace(w.replicaOn("s", "b"), "d"); err != nil {
+		t.Fatal(err)
+	}
+	w.runWith(3*tick, w.write)
+	_ = w.command(deleteOf(w.replicaOn("s", "d"))) // may be refused, but must not leave the share stuck
+	w.runWith(tick, w.write)
+	w.calm()
+}
+
 func TestMirrorRefusals(t *testing.T) {
 	w := three(t)
 	refusedWith(t, w.grow("d", "a"), "never a fourth")

@@ -1843,7 +1843,7 @@ func (x *RemoveRaftServerRequest) GetId() string {
 
 type CreateJoinTokenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// agent, control or client.
+	// agent, offsite, control or client.
 	Role string `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
 	// 1 minute to 24 hours; default 1 hour.
 	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`

@@ -4882,7 +4882,7 @@ type ReplicaTransition struct {
 	// From command version 8 on: sets Replica.dataset, and for the owner Share.path.
 	Dataset string `protobuf:"bytes,20,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	Path    string `protobuf:"bytes,21,opt,name=path,proto3" json:"path,omitempty"`
-	// The new Offsite.synced_at.
+	// From command version 9 on: the new Offsite.synced_at.
 	SyncedAt      *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7059,7 +7059,7 @@ func (x *MemberCopy) GetBesideReplicaId() string {
 	return ""
 }
 
-// SetReplicaOffsite sets Replica.offsite, except for synced_at. From command version 8 on.
+// SetReplicaOffsite sets Replica.offsite, except for synced_at. From command version 9 on.
 type SetReplicaOffsite struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -7113,7 +7113,7 @@ func (x *SetReplicaOffsite) GetOffsite() *v1.Offsite {
 }
 
 // BeginRecovery replaces all replicas of a share or group that are not off-site by a new owner, which is filled
-// from an off-site replica. From command version 8 on.
+// from an off-site replica. From command version 9 on.
 type BeginRecovery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FromReplicaId string                 `protobuf:"bytes,1,opt,name=from_replica_id,json=fromReplicaId,proto3" json:"from_replica_id,omitempty"`
@@ -7183,7 +7183,7 @@ func (x *BeginRecovery) GetEpochs() map[string]uint64 {
 	return nil
 }
 
-// EndRecovery lets the new owner of a share or group serve. From command version 8 on.
+// EndRecovery lets the new owner of a share or group serve. From command version 9 on.
 type EndRecovery struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
