@@ -45,7 +45,7 @@ func nfsMount(t *testing.T, path, version string) (at, said string, err error) {
 // It changes the machine's NFS server, and so runs in the virtual machine of test/vm.
 func TestUnprivilegedAgentExportsByTheKernel(t *testing.T) {
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("changes the machine's NFS server: runs in the virtual machine of test/vm (make test-kernel)")
+		t.Skip("changes the machine's NFS server: runs in the virtual machine of test/vm (make suite-kernel-agent)")
 	}
 	p, ca := newPlane(), newCA(t)
 	p.lease = 30 * time.Second // a slow machine renews it in time
@@ -117,7 +117,7 @@ func TestUnprivilegedAgentExportsByTheKernel(t *testing.T) {
 // moving: it is named before anything stops, to an agent without any rights, too.
 func TestClientsOfOthersKeepAShareInUse(t *testing.T) {
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("changes the machine's NFS server: runs in the virtual machine of test/vm (make test-kernel)")
+		t.Skip("changes the machine's NFS server: runs in the virtual machine of test/vm (make suite-kernel-agent)")
 	}
 	p, ca := newPlane(), newCA(t)
 	p.lease = 5 * time.Minute // its end would take the client away

@@ -13,6 +13,7 @@ import (
 	"tarn/agent/lease"
 	"tarn/controlplane"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -93,7 +94,8 @@ func TestTwoMachinesOfOneIdentity(t *testing.T) {
 	apart := func() {
 		t.Helper()
 		if second.held(want) && first.held(want) {
-			t.Fatal("both hold the lease")
+			testenv.Broken(t, "both hold the lease")
+			t.FailNow()
 		}
 	}
 	refused := func(a *fakeAgent) bool {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -167,7 +168,7 @@ func (c nfsClient) mustRead(path, want string) {
 func (c nfsClient) mustNotWrite(path string) {
 	c.t.Helper()
 	if err := c.write(path, "refused"); err == nil {
-		c.t.Errorf("%s was written", path)
+		testenv.Broken(c.t, "%s was written", path)
 	}
 }
 

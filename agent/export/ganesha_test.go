@@ -127,7 +127,7 @@ func mustApply(t *testing.T, e exporter, mountpoint string, want *tarnv1.Exports
 	if os.Getenv("TARN_VM") != "" || os.Getenv(fakeRole) != "" {
 		bound *= 15 // an emulated processor, or a double that is slower to start than what it stands for
 	}
-	if took := time.Since(begun); took > bound {
+	if took := time.Since(begun); testenv.Timed() && took > bound {
 		t.Logf("access rules took %s to apply", took)
 		if slowApplies.Add(1) > 1 {
 			t.Errorf("access rules took more than %s to apply, again", bound)

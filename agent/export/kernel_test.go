@@ -249,8 +249,9 @@ func TestCutNetworksMeanTheSame(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		chance := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "addresses"), 0))
 		for range 200 {
-			addr := netip.AddrFrom4([4]byte{10, byte(rand.IntN(4)), byte(rand.IntN(2) * 77), byte(rand.IntN(256))})
+			addr := netip.AddrFrom4([4]byte{10, byte(chance.IntN(4)), byte(chance.IntN(2) * 77), byte(chance.IntN(256))})
 			want, ok := matchClient(clients, addr)
 			// As the kernel: a host first, then networks in any order.
 			var found []Client

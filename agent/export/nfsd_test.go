@@ -68,7 +68,7 @@ func (r *nfsdRig) allow(name, to string, squash tarnv1.Squash, readOnly bool) {
 
 func TestKernelNFSInANamespace(t *testing.T) {
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("needs the kernel's NFS: make test-kernel")
+		t.Skip("needs the kernel's NFS: make suite-kernel-exports")
 	}
 	r := &nfsdRig{t: t, dir: "/run/nfsd-test"}
 	r.must(exec.Command("sh", "-ec", "mkdir "+r.dir+"; pidof rpc.mountd || nfs-up; rpcinfo -p >/run/registered").Run())
@@ -122,7 +122,7 @@ func TestKernelNFSInANamespace(t *testing.T) {
 // there, each client waits for half a minute and reclaims nothing.
 func TestKernelNFSPipeKeepsItsReader(t *testing.T) {
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("needs the kernel's NFS: make test-kernel")
+		t.Skip("needs the kernel's NFS: make suite-kernel-exports")
 	}
 	r := &nfsdRig{t: t, dir: "/run/nfsd-pipe", grace: 10 * time.Second}
 	r.must(os.MkdirAll(r.dir+"/a", 0o700))

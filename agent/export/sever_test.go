@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tarn/internal/testenv"
 )
 
 func mustSever(t *testing.T, dir, mountpoint string) {
@@ -142,9 +144,7 @@ func TestSeverFromGanesha(t *testing.T) {
 	}
 	begun := time.Now()
 	mustSever(t, dir, b)
-	if took := time.Since(begun); took > 2*severPatience {
-		t.Errorf("took %s", took)
-	}
+	testenv.Within(t, begun, 2*severPatience)
 	if now := ganeshaPID(g.runner.layout); now == pid {
 		t.Error("the server that does not obey is still there")
 	}

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tarn/internal/testenv"
 )
 
 // severedHost is the directory of an agent whose kernel exports n mountpoints to two clients
@@ -86,9 +88,7 @@ func TestServerThatHoldsUpAll(t *testing.T) {
 			t.Error("severed by a server that does not end")
 		}
 	}
-	if took := time.Since(begun); took > patience+5*time.Second { // a loaded machine
-		t.Errorf("took %s", took)
-	}
+	testenv.Within(t, begun, patience+5*time.Second)
 	began, err := os.ReadFile(filepath.Join(dir, "began"))
 	if err != nil {
 		t.Fatal(err)

@@ -36,7 +36,7 @@ type guest struct {
 func newGuest(t *testing.T) *guest {
 	t.Helper()
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("changes the machine: runs in the virtual machine of test/vm (make test-kernel)")
+		t.Skip("changes the machine: runs in the virtual machine of test/vm (make suite-kernel-exports)")
 	}
 	g := &guest{t: t, dir: t.TempDir()}
 	if err := os.MkdirAll("/srv", 0o755); err != nil {

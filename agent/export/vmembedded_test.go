@@ -19,7 +19,7 @@ import (
 // The kernel's client is the strictest that there is: it uses what libnfs does not.
 func TestKernelNFSClientOfTheEmbeddedServer(t *testing.T) {
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("mounts: runs in the virtual machine of test/vm (make test-kernel)")
+		t.Skip("mounts: runs in the virtual machine of test/vm (make suite-kernel-exports)")
 	}
 	dir := t.TempDir()
 	e, addr := startEmbedded(t, dir, "127.0.0.1:0", nil)

@@ -20,7 +20,7 @@ import (
 func softdog(t *testing.T) WatchdogConfig {
 	t.Helper()
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("loads a watchdog's driver: runs in the virtual machine of test/vm (make test-kernel)")
+		t.Skip("loads a watchdog's driver: runs in the virtual machine of test/vm (make suite-kernel-watchdog)")
 	}
 	if out, err := exec.Command("modprobe", "softdog", "soft_noboot=1").CombinedOutput(); err != nil {
 		t.Fatalf("modprobe softdog: %v: %s", err, out)

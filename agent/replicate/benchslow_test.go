@@ -201,6 +201,6 @@ func TestIdlePoolsAreNotWritten(t *testing.T) {
 
 func needKernel(t testing.TB) {
 	if !realzfs.Kernel() {
-		t.Skip("zfs-fuse does not count transaction groups: make test-kernel and make bench-zfs run this on the kernel's ZFS")
+		t.Skip("zfs-fuse does not count transaction groups: make suite-kernel-idle and make bench-zfs run this on the kernel's ZFS")
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -34,7 +35,8 @@ func TestOpenHandleHoldsUpDemotionBehindAFence(t *testing.T) {
 	a.start()
 	c.until("busy or acknowledged behind the fence", func() bool { return busy() || a.report().GetDemoteAck() != nil })
 	if a.report().GetDemoteAck() != nil {
-		t.Fatal("acknowledged while a handle is open")
+		testenv.Broken(t, "acknowledged while a handle is open")
+		t.FailNow()
 	}
 	_, err = f.WriteString("after the fence\n")
 	c.must(errors.Join(err, f.Close()))
@@ -44,7 +46,7 @@ func TestOpenHandleHoldsUpDemotionBehindAFence(t *testing.T) {
 	b.assign(want)
 	c.until("final snapshot arrived", func() bool { return b.report().GetHeadGuid() == want.GetFinalGuid() })
 	if text, err := b.fs.Read(b.dataset()); err != nil || text != "before\nafter the fence\n" {
-		t.Errorf("the copy has %q, %v", text, err)
+		testenv.Broken(t, "the copy has %q, %v", text, err)
 	}
 }
 
@@ -63,6 +65,6 @@ func TestFormerOwnerIsCutOff(t *testing.T) {
 	a.start()
 	c.until("the former owner follows", func() bool { return inSync(b, a)() && b.report().GetWritable() })
 	if err := a.fs.Unmount(t.Context(), a.dataset(), false); errors.Is(err, zfs.ErrBusy) {
-		t.Error("a handle of the former epoch is still open")
+		testenv.Broken(t, "a handle of the former epoch is still open")
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"tarn/agent/naming"
 	"tarn/agent/retention"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -65,7 +66,8 @@ func absentCopyGetsItsPast(t *testing.T, on maker) {
 	b.start()
 	c.until("in sync again", inSync(a, b))
 	if i := slices.IndexFunc(missed, b.lacks); i >= 0 {
-		t.Fatalf("the copy lacks state %d", i)
+		testenv.Broken(t, "the copy lacks state %d", i)
+		t.FailNow()
 	}
 	a.change(func(as *tarnv1.Assignment) { as.Peers[0].HeadGuid = b.head() })
 	a.kill() // retention runs at the start

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -25,7 +26,8 @@ func TestCrashesOfATakeover(t *testing.T) {
 		c.recover(a, dead.Load, writable)
 		c.until("taken over", writable)
 		if got, _ := a.fs.Read(a.dataset()); got != "day 0\nday 1\nday 2\n" {
-			t.Fatalf("%q", got)
+			testenv.Broken(t, "%q", got)
+			t.FailNow()
 		}
 		if ds, _, _ := a.fs.Peek(a.dataset()); ds.Mountpoint != "/"+foreignName {
 			t.Fatalf("mounted at %s", ds.Mountpoint)
@@ -90,7 +92,8 @@ func TestCrashesOfACopysTakeover(t *testing.T) {
 		c.until("copy follows", inSync(a, b))
 		c.until("copy recorded", func() bool { return len(b.report().GetDivergentCopies()) == 1 })
 		if got, _ := b.fs.Read(b.report().GetDivergentCopies()[0].GetDataset()); got != "day 0\nday 1\nits own\n" || b.heard("full") > 0 {
-			t.Fatalf("%q aside, steps %v", got, b.steps)
+			testenv.Broken(t, "%q aside, steps %v", got, b.steps)
+			t.FailNow()
 		}
 		b.clean()
 		return dead

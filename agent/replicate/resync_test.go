@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+
+	"tarn/internal/testenv"
 )
 
 // resyncPair is a pair that is in sync, whose owner takes no snapshot by itself for an hour.
@@ -57,7 +59,8 @@ func resyncBringsWhatIsWritten(t *testing.T, on maker) {
 		}
 		c.until("resynced", b.resynced(g))
 		if !a.equal(b) {
-			t.Fatalf("resync %d is done, and the copy lacks what was written before", g)
+			testenv.Broken(t, "resync %d is done, and the copy lacks what was written before", g)
+			t.FailNow()
 		}
 	}
 	heads := len(a.snapshots(a.dataset()))
@@ -92,7 +95,7 @@ func TestResyncOutlastsRestarts(t *testing.T) {
 	a.start()
 	c.until("resynced after both began anew", b.resynced(1))
 	if !a.equal(b) {
-		t.Error("the copy lacks what was written before")
+		testenv.Broken(t, "the copy lacks what was written before")
 	}
 }
 
@@ -104,6 +107,6 @@ func TestResyncWithAnOlderOwner(t *testing.T) {
 	b.resync(a, 1)
 	c.until("resynced", b.resynced(1))
 	if !a.equal(b) {
-		t.Error("the copy lacks what was written before")
+		testenv.Broken(t, "the copy lacks what was written before")
 	}
 }

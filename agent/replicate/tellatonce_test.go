@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -61,9 +62,7 @@ func TestFailedReceiveIsToldAtOnce(t *testing.T) {
 		return b.report().GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE
 	})
 	// The stream itself would have been given up after 20 s.
-	if took := time.Since(*began.Load()); took > 15*time.Second {
-		t.Errorf("it took %v", took)
-	}
+	testenv.Within(t, *began.Load(), 15*time.Second)
 	a.fs.(*haltingStorage).halts.Store(false)
 	b.fs.(*haltingStorage).SetHooks(nil, nil)
 	c.until("in sync once there is space", inSync(a, b))

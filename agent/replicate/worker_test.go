@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/naming"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -53,7 +54,7 @@ func replicaFollows(t *testing.T, on maker) {
 		t.Errorf("readable secondary exported %v, read-only %v", ok, ro)
 	}
 	if err := b.fs.Write(b.dataset(), "x", false); err == nil {
-		t.Error("a client wrote to the secondary")
+		testenv.Broken(t, "a client wrote to the secondary")
 	}
 	c.until("lag grows between two answers", func() bool { return b.report().GetLag().AsDuration() > time.Second })
 	c.until("lag of an idle share falls again", func() bool { return b.report().GetLag().AsDuration() < time.Second })
@@ -173,7 +174,7 @@ func (c *cluster) demote(from, to *testHost, epoch uint64) zfs.GUID {
 	c.until("demotion acknowledged", func() bool { return from.report().GetDemoteAck().GetOpId() == "op" })
 	ack := from.report().GetDemoteAck()
 	if d, err := from.fs.Dataset(c.t.Context(), from.dataset()); err != nil || d.Mounted || !d.ReadOnly || d.Written != 0 {
-		c.t.Errorf("demoted dataset: %+v, %v", d, err)
+		testenv.Broken(c.t, "demoted dataset: %+v, %v", d, err)
 	}
 	if _, exported := from.exported(); exported {
 		c.t.Error("demoted dataset is exported")
@@ -234,10 +235,10 @@ func TestLeaseLossSuspends(t *testing.T) {
 	a.lease.set(0)
 	c.until("suspended", func() bool { return !a.report().GetWritable() && a.report().GetMountpoint() == "" })
 	if err := a.fs.Write(a.dataset(), "x", false); err == nil {
-		t.Error("a client wrote without a lease")
+		testenv.Broken(t, "a client wrote without a lease")
 	}
 	if _, exported := a.exported(); exported {
-		t.Error("exported without a lease")
+		testenv.Broken(t, "exported without a lease")
 	}
 	a.lease.set(1)
 	c.until("serves again", func() bool { return a.report().GetWritable() })
@@ -259,7 +260,8 @@ func TestBusyUnmountHoldsUpDemotion(t *testing.T) {
 		return a.report().GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY
 	})
 	if a.report().GetDemoteAck() != nil {
-		t.Fatal("acknowledged while still mounted")
+		testenv.Broken(t, "acknowledged while still mounted")
+		t.FailNow()
 	}
 	a.mem.SetBusy(a.dataset(), false)
 	c.until("acknowledged once unmounted", func() bool { return a.report().GetDemoteAck() != nil })
@@ -374,7 +376,7 @@ func TestLowerEpochIsRefused(t *testing.T) {
 	a.assign(a.active(1))
 	c.until("refused", func() bool { return !a.report().GetReady() })
 	if a.report().GetWritable() {
-		t.Error("writable under an epoch that ended")
+		testenv.Broken(t, "writable under an epoch that ended")
 	}
 }
 

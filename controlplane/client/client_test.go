@@ -18,6 +18,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -330,9 +331,10 @@ func TestNobodyThere(t *testing.T) {
 	began := time.Now()
 	_, err := stranger.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{})
 	none, unreachable := errors.AsType[*client.UnreachableError](err)
-	if !unreachable || len(none.Nodes) != 2 || connect.CodeOf(err) != connect.CodeUnavailable || time.Since(began) > conf.Patience {
+	if !unreachable || len(none.Nodes) != 2 || connect.CodeOf(err) != connect.CodeUnavailable {
 		t.Errorf("%v after %s", err, time.Since(began))
 	}
+	testenv.Within(t, began, conf.Patience)
 	began = time.Now()
 	if _, err := old.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{}); err == nil || time.Since(began) < conf.Patience-100*time.Millisecond {
 		t.Errorf("one that knows the cluster gave up after %s: %v", time.Since(began), err)

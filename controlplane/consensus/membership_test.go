@@ -2,11 +2,12 @@ package consensus
 
 import (
 	"errors"
-	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"tarn/internal/testenv"
 )
 
 func TestJoinedServerGetsAVote(t *testing.T) {
@@ -283,12 +284,12 @@ func TestConsentIsForOneSetForEver(t *testing.T) {
 // More servers than are needed, each knowing one other at random: one cluster
 // comes to be and holds them all.
 func TestFoundingAmongTooMany(t *testing.T) {
-	c := &cluster{t: t}
+	c, chance := &cluster{t: t}, testenv.Rand(t)
 	for i := range 5 {
 		m := c.add(func(cfg *Config) {
 			cfg.BootstrapExpect = 3
 			if i > 0 {
-				cfg.Join = []string{c.members[rand.N(i)].addr}
+				cfg.Join = []string{c.members[chance.IntN(i)].addr}
 			}
 		})
 		// The first knows nobody. It would stay alone if the others founded before it answered.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"tarn/internal/testenv"
 )
 
 func TestFoundAndServe(t *testing.T) {
@@ -179,7 +181,8 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.Contains(now.fsm.text(), "b") {
-		t.Fatalf("read misses a write: %q", now.fsm.text())
+		testenv.Broken(t, "read misses a write: %q", now.fsm.text())
+		t.FailNow()
 	}
 	old.stream.cut(false)
 	c.write("c")

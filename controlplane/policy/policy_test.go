@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"tarn/internal/testenv"
 )
 
 func actions() []Action {
@@ -136,9 +138,10 @@ func TestGiantLaughs(t *testing.T) {
 	}
 	begun := time.Now()
 	_, err := Parse([]byte(b.String()), actions())
-	if err == nil || !strings.Contains(err.Error(), "too many") || time.Since(begun) > 5*time.Second {
-		t.Errorf("%v after %s", err, time.Since(begun))
+	if err == nil || !strings.Contains(err.Error(), "too many") {
+		t.Errorf("got %v, want too many", err)
 	}
+	testenv.Within(t, begun, 5*time.Second)
 }
 
 func TestCommentsOnlyAndLoad(t *testing.T) {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tarn/internal/testenv"
 )
 
 // outlet is a power switch made of files: off removes "on", status looks for it.
@@ -94,9 +96,10 @@ func TestNothingOutlivesTheDeadline(t *testing.T) {
 	c.Timeout = time.Second
 	started := time.Now()
 	_, err := c.Run(t.Context(), Host{Name: "nas-1"})
-	if !errors.Is(err, context.DeadlineExceeded) || time.Since(started) > 15*time.Second {
+	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("after %s: %v", time.Since(started), err)
 	}
+	testenv.Within(t, started, 15*time.Second)
 }
 
 func TestArguments(t *testing.T) {

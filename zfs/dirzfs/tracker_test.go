@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"os"
 	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"tarn/internal/testenv"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
 )
@@ -113,9 +113,7 @@ func TestLooksAgree(t *testing.T) {
 	t.Cleanup(func() { ok(t, h.Close()) })
 	mp := mounted(t, h, "p/x")
 	treeOf(t, mp, 20)
-	seed := rand.Uint64()
-	t.Log("seed", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := testenv.Rand(t)
 	for i := range 400 {
 		path := func() string {
 			return mp + []string{"/a", "/b", "/d0", "/d1", "/d0/e1", "/d0/e2", "/d1/e11", "/d1/e12", "/d1/e12/a", "/a/b", "/b/e2"}[r.IntN(11)]
@@ -161,7 +159,8 @@ func TestLooksAgree(t *testing.T) {
 		all, err := h.Dataset(t.Context(), "p/x")
 		ok(t, err)
 		if quick.Written != all.Written {
-			t.Fatalf("after change %d: written %d, in truth %d", i, quick.Written, all.Written)
+			testenv.Broken(t, "after change %d: written %d, in truth %d", i, quick.Written, all.Written)
+			t.FailNow()
 		}
 	}
 }
@@ -184,7 +183,7 @@ func TestMoveReadsTreeOnce(t *testing.T) {
 		d, err := h.Dataset(t.Context(), "p/x")
 		ok(t, err)
 		if d.Written != 0 {
-			t.Errorf("%d bytes are in no snapshot", d.Written)
+			testenv.Broken(t, "%d bytes are in no snapshot", d.Written)
 		}
 	}
 	mp := mounted(t, from, "p/x")

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"sync"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tarn/internal/testenv"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
 )
@@ -50,7 +50,7 @@ func sameFile(t *testing.T, live, snap string) {
 	b, err := os.ReadFile(snap)
 	ok(t, err)
 	if !bytes.Equal(a, b) {
-		t.Errorf("%s: the file has %.8q, the snapshot of it %.8q", live, a, b)
+		testenv.Broken(t, "%s: the file has %.8q, the snapshot of it %.8q", live, a, b)
 	}
 }
 
@@ -115,12 +115,13 @@ func TestWritesWhileModesChange(t *testing.T) {
 		ok(t, err)
 		files[i] = f
 	}
+	chance := testenv.Rand(t)
 	for round := range 8 {
 		aged(t, mp+name(len(files)-1))
 		ok(t, h.Snapshot(t.Context(), fmt.Sprintf("p/x@a%d", round)))
 		var writer sync.WaitGroup
 		writer.Go(func() {
-			for _, i := range rand.Perm(len(files)) {
+			for _, i := range chance.Perm(len(files)) {
 				if _, err := files[i].WriteAt(fmt.Appendf(nil, "%08d", round+1), 0); err != nil {
 					t.Error(err)
 				}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"tarn/internal/testenv"
 )
 
 // random returns n incompressible bytes.
@@ -152,6 +154,7 @@ func readTree(t *testing.T, dir string) map[string]Node {
 func sameTree(t *testing.T, want, got map[string]Node) {
 	t.Helper()
 	if d := DiffTree(want, got); d != "" {
-		t.Fatalf("trees differ:\n%s", d)
+		testenv.Broken(t, "trees differ:\n%s", d)
+		t.FailNow()
 	}
 }
