@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ type said struct {
 
 // in is the same cluster with what fails reported to a subtest.
 func (c *cluster) in(t *testing.T) *cluster {
-	return &cluster{Cluster: c.Cluster, t: t, api: c.api}
+	return &cluster{Cluster: c.Cluster, t: t, api: c.api, cli: c.cli}
 }
 
 // tarnAs runs the real program with a client configuration.
@@ -36,7 +37,7 @@ func (c *cluster) tarnAs(config string, args ...string) said {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, suite.binary, args...)
+	cmd := exec.CommandContext(ctx, cmp.Or(c.cli, suite.binary), args...)
 	cmd.Env = append(os.Environ(), "TARN_CONFIG="+config, "TARN_PROJECT=", "TARN_DEV=")
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 
 	"tarn/cmd/tarn/dev"
 	"tarn/controlplane/client"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -32,6 +32,8 @@ type settings struct {
 	storage string
 	// wire is a directory with recordings of a real Manila.
 	wire string
+	// record is the commit of a release, of which an archive is made.
+	record string
 }
 
 // suite is written once, before any test runs.
@@ -39,13 +41,14 @@ var suite settings
 
 func TestMain(m *testing.M) {
 	flag.DurationVar(&suite.chaos, "chaos", time.Minute, "how long the chaos test writes and kills; 5m is the full run")
-	flag.Uint64Var(&suite.seed, "seed", rand.Uint64(), "what the chaos test chooses by; it prints the one in use")
+	flag.Uint64Var(&suite.seed, "seed", testenv.Seed(), "what the chaos test chooses by; it prints the one in use")
 	flag.IntVar(&suite.promotions, "promotions", 0, "how many planned promotions under write load to measure; 20 for the figures")
 	flag.IntVar(&suite.among, "among", 0, "among how many shares to measure what another one costs, and how many to drain; 2000 for the figures")
 	flag.IntVar(&suite.clients, "clients", 0, "how many clients measure Manila's API; 1, 8 and 64 for the figures")
 	flag.IntVar(&suite.rounds, "rounds", 0, "how many times to measure a writable share beside a readable one; 3 for the figures")
 	flag.StringVar(&suite.storage, "storage", "dir", "what measurements with -among use: dir, or zfs for real pools")
 	flag.StringVar(&suite.wire, "manila-wire", "", "directory with recordings of a real Manila, to compare answers with")
+	flag.StringVar(&suite.record, "record", "", "commit of a release, for which TestRecordRelease writes an archive")
 	flag.Parse()
 	os.Exit(runSuite(m))
 }
@@ -78,6 +81,8 @@ type cluster struct {
 	*dev.Cluster
 	t   *testing.T
 	api *client.Client
+	// cli is the program that runs commands, if it is not this build.
+	cli string
 }
 
 func start(t *testing.T, o dev.Options) *cluster {
@@ -89,7 +94,7 @@ func start(t *testing.T, o dev.Options) *cluster {
 func create(t *testing.T, o dev.Options) *dev.Cluster {
 	t.Helper()
 	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make e2e")
+		t.Skip("skipped: takes minutes; run make suite-e2e")
 	}
 	processes, err := dev.Create(t.TempDir(), suite.binary, o)
 	if err != nil {

@@ -18,21 +18,29 @@ import (
 
 	"tarn/cmd/tarn/dev"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // madeIn is where the clusters of testdata's archives were made: their files name it.
 const madeIn = "/tmp/compat/c"
 
-// stored describes each archive: the GUID of its divergent copy, and the number of replicas that have a
-// replica state. The share "alone" has a type with replication only in the later one.
+// stored describes each archive: its command version, the GUID of its divergent copy, and the number of
+// mounted replicas that have a replica state. The share "alone" has no type with replication in the first.
 var stored = map[string]struct {
+	version       uint32
 	divergentCopy string
 	replicas      int
-}{"c0f5323.tar.gz": {"3034245851139422501", 2}, "074b574.tar.gz": {"13473090479733415180", 3}}
+}{
+	"c0f5323.tar.gz": {raftfsm.Version6, "3034245851139422501", 2},
+	"074b574.tar.gz": {raftfsm.Version7, "13473090479733415180", 3},
+	"d900d7c.tar.gz": {raftfsm.Version8, "13331062346513370947", 6},
+}
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a
 // snapshot, a rule, a user, a planned promotion, and a forced one that left a divergent copy.
+// From command version 8 on it also has a dataset in place, a group and a receiver of notifications.
 // released/COMMIT.tar.gz has the state directory of `tarn dev`, without its certificates,
 // and a backup of the same state.
 func TestReleased(t *testing.T) {
@@ -47,7 +55,7 @@ func TestReleased(t *testing.T) {
 
 func opensReleased(t *testing.T, archive string) {
 	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: starts a cluster; run make e2e")
+		t.Skip("skipped: starts a cluster; run make suite-e2e")
 	}
 	dir := t.TempDir()
 	err := errors.Join(os.Mkdir(filepath.Join(dir, "logs"), 0o700), os.Mkdir(filepath.Join(dir, "run"), 0o700), unpack(archive, dir))
@@ -65,6 +73,9 @@ func opensReleased(t *testing.T, archive string) {
 	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, want.replicas) })
 	c.copiesNewFile()
 	c.hasWhatWasStored(want.divergentCopy)
+	if want.version >= raftfsm.Version8 {
+		c.hasWhatVersion8Stored()
+	}
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.hasFiles("web", "docs/first.txt", "docs/second.txt", "docs/third.txt", "docs/fourth.txt")
 	if out := c.must("operator", "snapshot", "inspect", filepath.Join(dir, "backup")); !strings.Contains(out, "checksum right") {
@@ -127,7 +138,7 @@ func (c *cluster) hasFiles(share string, names ...string) {
 	for _, name := range names {
 		text, err := os.ReadFile(filepath.Join(r.GetObserved().GetMountpoint(), name))
 		if err != nil || len(text) == 0 {
-			c.t.Errorf("%s of %s: %d bytes, %v", name, share, len(text), err)
+			testenv.Broken(c.t, "%s of %s: %d bytes, %v", name, share, len(text), err)
 		}
 	}
 }

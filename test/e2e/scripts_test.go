@@ -25,7 +25,7 @@ import (
 // repeats a program until what it prints matches.
 func TestScripts(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make e2e")
+		t.Skip("skipped: takes minutes; run make suite-e2e")
 	}
 	scripts, err := filepath.Glob(filepath.Join("testdata", "*.txtar"))
 	if err != nil || len(scripts) == 0 {
