@@ -28,21 +28,22 @@ PACE    ?=
 STORAGE ?= dir
 # How long a fuzz target runs.
 FUZZTIME ?= 20s
-# How long the chaos test writes and kills.
-CHAOS ?= 60s
 # How long make chaos begins schedules of faults, how long it uses the API while leaders
-# die, and what it draws from (default: something new each time).
+# die, and its time limit.
 CHAOS_TIME ?= 10m
 CHAOS_API  ?= 5m
 CHAOS_TIMEOUT ?= 24h
+# The seed of random tests. By default make test has a fixed one, and make chaos a new one each time.
 SEED ?=
+# make suites looks at the changes since this commit.
+SINCE ?= $(shell git merge-base HEAD '@{upstream}' 2>/dev/null || echo HEAD)
 SHOTS ?=
 PICTURE ?=
 GOTESTFLAGS ?=
 
 .PHONY: help
 help: ## Print this list.
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z0-9%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
 
 include deploy/release.mk
 
@@ -56,46 +57,37 @@ LONGEST  := ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./agent/privsep 
 GOTEST   := $(TOOLS)/gotestsum --format standard-quiet --hide-summary skipped
 GOTESTS  := -vet=off -p $$((3 * $$(getconf _NPROCESSORS_ONLN))) -parallel 4 $(GOTESTFLAGS)
 COUNTS   := $$((TESTS_TOTAL - TESTS_FAILED - TESTS_SKIPPED)) passed, $$TESTS_FAILED failed, $$TESTS_SKIPPED skipped
-# These compute on one goroutine, where the race detector costs ten times the time and can find nothing.
-SEQUENTIAL := ./raftfsm ./controlplane/reconcile
-# Half of the time of agent/replicate. They run in a second process, with a zfs-fuse daemon of their own.
-CRASHES  := ^TestCrashesOfA(PlannedMove|Rejoin|FirstReplica|Revert)$$
 
 .PHONY: test
 test: vet lint $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) ## vet, lint, and every test that needs only Go. Takes less than 5 minutes.
-	@$(GOTEST) --post-run-command 'sh -c "echo $(COUNTS): make test-all runs the rest"' -- -short $(GOTESTS) $(LONGEST) ./test/model ./...
+	@RAPID_SEED=$(or $(SEED),1) $(GOTEST) --post-run-command 'sh -c "echo $(COUNTS): make test-all runs the rest"' -- \
+	  -short -count=1 $(GOTESTS) $(LONGEST) ./test/model ./...
+
+# test/suites/table.go has the steps of the gate and of the suites. They need root, and install Debian packages.
+SUITES := $(TOOLS)/suites
+.PHONY: $(SUITES)
+$(SUITES): $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION)
+	@go build -o $@ ./test/suites
+
+.PHONY: gate
+gate: $(SUITES) ## The checks that decide whether a change lands, as root: make test, and some tests on real pools.
+	@$(SUITES) gate
+
+suite-%: $(SUITES) ## One suite, as root, such as suite-zfs. SEED=n repeats a run.
+	@SEED=$(SEED) $(SUITES) run $*
+
+.PHONY: suites
+suites: $(SUITES) ## List the suites that the changes SINCE=commit need, and when each last passed.
+	@$(SUITES) needed '$(SINCE)'
 
 .PHONY: test-all
-test-all: ## All that CI runs, as root; installs the Debian packages of test/packages. Takes up to an hour.
-	@[ "$$(id -u)" = 0 ] || { echo "make test-all needs root for pools and namespaces; make test does not" >&2; exit 1; }
-	@$(MAKE) test
-	@test/rest
-
-# Without GORACE, each process that a test starts sleeps for a second when it ends.
-.PHONY: test-race
-test-race: $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) $(TOOLS)/nfpm-$(NFPM_VERSION) ## The packages' tests with the race detector, real pools and foreign programs.
-	@export GORACE=atexit_sleep_ms=0; status=0; \
-	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 40m $(GOTESTS) -run '$(CRASHES)' ./agent/replicate & \
-	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 40m $(GOTESTS) -skip '$(CRASHES)' $(LONGEST) \
-	    $$(go list ./... | grep -vxF "$$(go list ./test/model $(SEQUENTIAL))") || status=1; \
-	  CGO_ENABLED=1 $(GOTEST) -- -race -short $(GOTESTS) $(SEQUENTIAL) || status=1; \
-	  $(GOTEST) -- $(GOTESTS) $(SEQUENTIAL) || status=1; \
-	  wait $$! && exit $$status
-
-.PHONY: test-kernel
-test-kernel: ## The tests of test/vm/suites on a kernel with OpenZFS, in a virtual machine; exports and agents on Linux 6.1, too.
-	@test/install kernel
-	test/vm/test
-	TARN_VM_SUITE=bookworm test/vm/test ./agent/export ./agent
+test-all: $(SUITES) ## The gate without second tries, then every suite, as root. Takes hours.
+	@SEED=$(SEED) $(SUITES) all
 
 .PHONY: demo-kernel
 demo-kernel: ## The demo on the kernel's ZFS, in a virtual machine: 12 to 17 minutes.
 	@test/install kernel
 	test/vm/demo
-
-.PHONY: e2e
-e2e: build ## Real binaries on loopback: CLI scripts, 200 shares, chaos, lost control nodes.
-	TARN_E2E=1 go test -count=1 -timeout 30m -v ./test/e2e $(GOTESTFLAGS) -args -chaos $(CHAOS)
 
 .PHONY: test-browser
 test-browser: build ## The web pages in headless Chromium; SHOTS=dir saves screenshots of them all.
@@ -105,24 +97,10 @@ test-browser: build ## The web pages in headless Chromium; SHOTS=dir saves scree
 screenshot: ## Make the picture of the README again.
 	@$(MAKE) test-browser PICTURE=$(CURDIR)/docs/use/pages.png
 
-.PHONY: test-install
-test-install: ## The installation commands of the manual, on machines that boot systemd, as root.
-	@test/install test
-	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 6 -v -run '^TestInstall$$' ./test/deploy $(GOTESTFLAGS)
-
-.PHONY: test-addresses
-test-addresses: ## Service addresses and share networks, on hosts that are network namespaces, as root.
-	@test/install test && test/install chaos
-	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 4 -v -skip '^TestKernel' ./test/addresses $(GOTESTFLAGS)
-
 .PHONY: chaos
 chaos: build ## Real processes in network namespaces, and every fault at random, as root: CHAOS_TIME=10m SEED=n.
 	@test/install chaos || true
 	TARN_CHAOS=1 TARN_BINARY=$(CURDIR)/$(TARN) go test -count=1 -timeout $(CHAOS_TIMEOUT) -v ./test/chaos $(GOTESTFLAGS) -args -chaos $(CHAOS_TIME) -api $(CHAOS_API) $(if $(SEED),-seed $(SEED))
-
-.PHONY: slow
-slow: e2e ## Everything that takes minutes: e2e, then the large property tests.
-	TARN_SLOW=1 go test -count=1 -timeout 45m ./raftfsm/... ./controlplane/... ./zfs/... ./agent/... ./test/model
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME.

@@ -1,3 +1,3 @@
 // Package addresses tests service addresses and share networks on clusters whose hosts are network
-// namespaces on a bridge. Tests named TestKernel need the virtual machine: make test-kernel.
+// namespaces on a bridge. Tests named TestKernel need the virtual machine: make suite-kernel-addresses.
 package addresses

@@ -50,11 +50,11 @@ func newSite(t *testing.T, server string, edit ...func(agent map[string]any)) *s
 	o := dev.Options{Servers: 1, Agents: 2, Zones: 2, NFS3: true, Port: 7400}
 	switch {
 	case server == "kernel" && !inVM:
-		t.Skip("needs the kernel's NFS and ZFS: make test-kernel")
+		t.Skip("needs the kernel's NFS and ZFS: make suite-kernel-addresses")
 	case server == "kernel":
 		o.Storage, o.Pace = "zfs", 3
 	case os.Getenv(apartVariable) == "":
-		t.Skip("needs root: make test-addresses")
+		t.Skip("needs root: make suite-addresses")
 	case strings.Contains(t.Name(), "Many"):
 		o.Pace = 3 // about the times of production
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tarn/agent/endpoint"
+	"tarn/internal/testenv"
 )
 
 // settings of a run.
@@ -47,7 +47,7 @@ const (
 
 func TestMain(m *testing.M) {
 	flag.DurationVar(&suite.time, "chaos", 2*time.Minute, "begin no new schedule after this time")
-	flag.Uint64Var(&suite.seed, "seed", rand.Uint64(), "what schedules are drawn from")
+	flag.Uint64Var(&suite.seed, "seed", testenv.Seed(), "what schedules are drawn from")
 	flag.IntVar(&suite.first, "first", 0, "number of the first schedule: with -seed and -schedules 1 it repeats one alone")
 	flag.IntVar(&suite.schedules, "schedules", 1<<30, "how many schedules to run at the most")
 	flag.DurationVar(&suite.api, "api", time.Minute, "how long 64 clients use the API while leaders are killed; the full run is 5m")

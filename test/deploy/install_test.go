@@ -16,7 +16,7 @@ const home = "/tank/home"
 // package, zfs-fuse, NFS-Ganesha and libnfs.
 func TestInstall(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make test-install")
+		t.Skip("skipped: takes minutes; run make suite-install")
 	}
 	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp", "psql", "smbd", "smbclient", "syncoid", "sanoid")
 	g, deb := readGuide(t), debs(t, "1.0")[0]

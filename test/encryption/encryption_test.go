@@ -48,7 +48,7 @@ type rig struct {
 func start(t *testing.T) *rig {
 	t.Helper()
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("encryption needs the kernel's OpenZFS: make test-kernel")
+		t.Skip("encryption needs the kernel's OpenZFS: make suite-kernel-encryption")
 	}
 	binary, err := os.Executable()
 	must(t, err)

@@ -16,7 +16,7 @@ import (
 // in a machine that is thrown away.
 func TestMain(m *testing.M) {
 	if os.Getenv("TARN_VM") == "" {
-		os.Stdout.WriteString("not in the virtual machine (make test-kernel): skipped\n")
+		os.Stdout.WriteString("not in the virtual machine (make suite-kernel-machine): skipped\n")
 		os.Exit(0)
 	}
 	os.Exit(m.Run())

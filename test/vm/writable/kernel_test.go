@@ -21,7 +21,7 @@ import (
 func TestKernel(t *testing.T) {
 	versions, err := os.ReadFile("/etc/gluster-versions")
 	if err != nil || os.Getenv("TARN_VM") == "" {
-		t.Skip("needs the kernel's NFS client and ZFS: test/vm/test ./test/vm/writable")
+		t.Skip("needs the kernel's NFS client and ZFS: make suite-kernel-writable")
 	}
 	t.Logf("%s, %s", os.Getenv("TARN_VM_VERSIONS"), versions)
 	whole := newSite(t)
