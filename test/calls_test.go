@@ -36,7 +36,10 @@ var rules = []rule{
 	{"results are returned and logs go through slog; only cmd talks to people",
 		[]string{"fmt.Print", "fmt.Println", "fmt.Printf", "log.Print", "log.Printf", "log.Println",
 			"log.Fatal", "log.Fatalf", "log.Fatalln", "log.Panic", "log.Panicf", "os.Exit"},
-		func(path string) bool { return product(path) && !strings.HasPrefix(path, "cmd/") }},
+		func(path string) bool {
+			// The runner of the suites is a program, too, and has an exit code.
+			return product(path) && !strings.HasPrefix(path, "cmd/") && path != "test/suites/main.go"
+		}},
 	{"a library does not decide to end the process",
 		[]string{"panic"},
 		func(path string) bool {

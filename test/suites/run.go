@@ -154,7 +154,7 @@ func (r *runner) shell(env, line string) (outcomes []*outcome, printed []string,
 	cmd.Dir, cmd.Stdout = r.dir, io.MultiWriter(r.out, &text)
 	cmd.Stderr, cmd.WaitDelay = cmd.Stdout, time.Minute // a process that a test has left behind may hold the pipe
 	// make would pass the variables of its own command line, such as SEED, to the make of a step.
-	cmd.Env = slices.Concat(os.Environ(), strings.Fields(env), []string{"GOTESTSUM_JSONFILE=" + events, "MAKEFLAGS=", "SEED=", "RAPID_NOFAILFILE=1"})
+	cmd.Env = slices.Concat(os.Environ(), strings.Fields(env), []string{"GOTESTSUM_JSONFILE=" + events, "MAKEFLAGS=", "MAKELEVEL=", "SEED=", "RAPID_NOFAILFILE=1"})
 	err = cmd.Run()
 	outcomes, readErr := readOutcomes(events)
 	lines := strings.Split(strings.TrimSpace(text.String()), "\n")
