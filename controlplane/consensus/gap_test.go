@@ -97,6 +97,13 @@ func TestSurvivorWithAGapRecovers(t *testing.T) {
 	}
 }
 
+func spoilSnapshots(t *testing.T, m *member) {
+	files, _ := filepath.Glob(filepath.Join(m.dir, snapshotDir, "*", "state.bin"))
+	for _, file := range files {
+		spoil(t, file)
+	}
+}
+
 func TestGapWithoutASnapshotIsDamage(t *testing.T) {
 	for name, damage := range map[string]func(*testing.T, *member){
 		"the snapshot is lost": func(t *testing.T, m *member) {
@@ -104,11 +111,10 @@ func TestGapWithoutASnapshotIsDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"the snapshot is damaged": func(t *testing.T, m *member) {
-			files, _ := filepath.Glob(filepath.Join(m.dir, snapshotDir, "*", "state.bin"))
-			for _, file := range files {
-				spoil(t, file)
-			}
+		"the snapshot is damaged": spoilSnapshots,
+		"the snapshot is damaged, and no entry has followed it": func(t *testing.T, m *member) {
+			spoilSnapshots(t, m)
+			inLog(t, m, func(logs raft.LogStore, last uint64) error { return logs.DeleteRange(last-10, last) })
 		},
 		"an entry after the snapshot is lost": func(t *testing.T, m *member) {
 			inLog(t, m, func(logs raft.LogStore, last uint64) error {

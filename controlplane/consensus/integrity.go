@@ -122,14 +122,22 @@ func checkHistory(logs raft.LogStore, snaps raft.SnapshotStore, cfg Config) erro
 	case first == 0 && upTo == 0:
 		return checkNoSnapshots(snaps)
 	}
-	return checkEntriesAfter(logs, upTo)
+	return checkEntriesAfter(logs, snaps, upTo)
 }
 
-// checkEntriesAfter returns ErrTorn if the log has a gap after the given index.
-func checkEntriesAfter(logs raft.LogStore, index uint64) error {
+// checkEntriesAfter returns ErrTorn if the log lacks an entry after the given index. It has to reach the
+// end of the newest snapshot, too: if that one is damaged, only the log can make up for it.
+func checkEntriesAfter(logs raft.LogStore, snaps raft.SnapshotStore, index uint64) error {
 	last, err := logs.LastIndex()
 	if err != nil {
 		return fmt.Errorf("find last entry: %w", err)
+	}
+	metas, err := snaps.List()
+	if err != nil {
+		return fmt.Errorf("list snapshots: %w", err)
+	}
+	if len(metas) > 0 {
+		last = max(last, metas[0].Index)
 	}
 	for i := index + 1; i <= last; i++ {
 		if err := logs.GetLog(i, &raft.Log{}); errors.Is(err, raft.ErrLogNotFound) {
