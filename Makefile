@@ -102,6 +102,10 @@ chaos: build ## Real processes in network namespaces, and every fault at random,
 	@test/install chaos || true
 	TARN_CHAOS=1 TARN_BINARY=$(CURDIR)/$(TARN) go test -count=1 -timeout $(CHAOS_TIMEOUT) -v ./test/chaos $(GOTESTFLAGS) -args -chaos $(CHAOS_TIME) -api $(CHAOS_API) $(if $(SEED),-seed $(SEED))
 
+.PHONY: slow
+slow: ## The model's larger scopes, and every crash point on real pools. In no suite, since it has no bounded time.
+	TARN_SLOW=1 go test -count=1 -timeout 0 ./test/model ./agent/replicate
+
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME.
 	@go list ./... | while read -r pkg; do \

@@ -150,9 +150,13 @@ func (h *host) spawn(join string) *exec.Cmd {
 	return cmd
 }
 
-// printLog shows what the agents said if the test failed.
+// printLog shows the agents' log if the test failed. A data race in one of them fails the test.
 func (h *host) printLog() {
-	if text, err := os.ReadFile(filepath.Join(h.dir, "agent.log")); err == nil && h.t.Failed() {
+	text, err := os.ReadFile(filepath.Join(h.dir, "agent.log"))
+	if bytes.Contains(text, []byte("WARNING: DATA RACE")) {
+		h.t.Error("an agent had a data race")
+	}
+	if err == nil && h.t.Failed() {
 		h.t.Logf("%s", text)
 	}
 }
@@ -187,7 +191,7 @@ func fencedWithoutItsAgent(t *testing.T, p *plane, h *host, join string, signal 
 	if err := agent.Process.Signal(signal); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "fenced", func() bool { return !exists(filepath.Join(mountpoint, "f")) })
+	testenv.Promised(t, func() { eventually(t, "fenced", func() bool { return !exists(filepath.Join(mountpoint, "f")) }) })
 	if signal == syscall.SIGSTOP {
 		// It wakes, finds itself fenced, and serves again with a new lease.
 		if err := agent.Process.Signal(syscall.SIGCONT); err != nil {

@@ -45,6 +45,9 @@ func TestGaneshaOnZFSFuse(t *testing.T) {
 			t.Log(line)
 		}
 	}
+	if strings.Contains(string(out), testenv.BrokenPromise) {
+		testenv.Broken(t, "TestInsideZFSFuse has seen lost data or a second writer")
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

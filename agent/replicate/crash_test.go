@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
@@ -95,9 +96,11 @@ func (h *testHost) reborn() {
 // moment there is nothing to be read.
 func (c *cluster) reads(h *testHost, dataset, want string) {
 	c.t.Helper()
-	c.until(fmt.Sprintf("%s has %q", dataset, want), func() bool {
-		got, err := h.fs.Read(dataset)
-		return err == nil && got == want
+	testenv.Promised(c.t, func() {
+		c.until(fmt.Sprintf("%s has %q", dataset, want), func() bool {
+			got, err := h.fs.Read(dataset)
+			return err == nil && got == want
+		})
 	})
 }
 

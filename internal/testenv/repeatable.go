@@ -47,3 +47,15 @@ func Broken(t testing.TB, format string, args ...any) {
 	t.Attr(BrokenPromise, "true")
 	t.Errorf(format, args...)
 }
+
+// Promised runs a check or a wait whose failure means the same as Broken.
+func Promised(t testing.TB, check func()) {
+	t.Helper()
+	failedBefore := t.Failed()
+	defer func() { // also after Fatal
+		if t.Failed() && !failedBefore {
+			t.Attr(BrokenPromise, "true")
+		}
+	}()
+	check()
+}

@@ -35,7 +35,7 @@ var stored = map[string]struct {
 }{
 	"c0f5323.tar.gz": {raftfsm.Version6, "3034245851139422501", 2},
 	"074b574.tar.gz": {raftfsm.Version7, "13473090479733415180", 3},
-	"d900d7c.tar.gz": {raftfsm.Version8, "13331062346513370947", 6},
+	"d900d7c.tar.gz": {raftfsm.Version8, "423692065491820515", 6},
 }
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a

@@ -38,7 +38,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if err := os.Symlink(old, installed); err != nil {
 		t.Fatal(err)
 	}
-	c := released(t, t.TempDir(), installed, 3)
+	c := released(t, t.TempDir(), installed, dev.Options{Servers: 3})
 	c.cli = old
 	c.stock()
 	c.check(os.Remove(installed), os.Symlink(suite.binary, installed))
@@ -116,7 +116,7 @@ func TestRecordRelease(t *testing.T) {
 		t.Skip("makes test data: -record COMMIT runs it")
 	}
 	old := buildCommit(t, suite.record)
-	c := released(t, madeIn, old, 1)
+	c := released(t, madeIn, old, dev.Options{Servers: 1, Port: 17430}) // not the ports of a running tarn dev
 	c.cli = old
 	c.stock()
 	t.Log("the divergent copy is", c.divergentCopy())
@@ -142,9 +142,10 @@ func buildCommit(t *testing.T, commit string) string {
 }
 
 // released starts a cluster with two hosts, whose nodes run the given program.
-func released(t *testing.T, dir, binary string, servers int) *cluster {
+func released(t *testing.T, dir, binary string, o dev.Options) *cluster {
 	t.Helper()
-	processes, err := dev.Create(dir, binary, dev.Options{Servers: servers, Agents: 2, Zones: 2, NFS3: true, Pace: 2})
+	o.Agents, o.Zones, o.NFS3, o.Pace = 2, 2, true, 2
+	processes, err := dev.Create(dir, binary, o)
 	if err != nil {
 		t.Fatal(err)
 	}

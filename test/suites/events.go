@@ -41,8 +41,10 @@ type outcome struct {
 	firstFailed string
 	output      []event
 	// grave marks a data race, a panic, lost data or two writers.
-	grave bool
+	grave, raced bool
 }
+
+const raceReport = "WARNING: DATA RACE"
 
 // readOutcomes reads a file of events. A command that ran no go test has left none.
 func readOutcomes(path string) (all []*outcome, err error) {
@@ -78,6 +80,7 @@ func (o *outcome) add(e event) {
 	switch v := verdict(e.Action); {
 	case e.Action == "output":
 		o.output, o.grave = append(o.output, e), o.grave || isCrash(e.Output)
+		o.raced = o.raced || strings.Contains(e.Output, raceReport)
 	case e.Action == "attr":
 		o.grave = o.grave || e.Key == testenv.BrokenPromise
 	case v == passed || v == failed || v == skipped:
@@ -85,7 +88,9 @@ func (o *outcome) add(e event) {
 			o.firstFailed = e.Test
 		}
 		if e.Test == o.name {
-			o.verdict = v
+			if o.verdict = v; o.raced { // go test does not notice the race of a child process
+				o.verdict = failed
+			}
 		} else {
 			o.subtests[v]++
 		}
@@ -94,7 +99,7 @@ func (o *outcome) add(e event) {
 
 // isCrash reports whether a line begins the report of a data race or a panic, also one of a child process.
 func isCrash(line string) bool {
-	return slices.ContainsFunc([]string{"WARNING: DATA RACE", "panic: ", "fatal error: "}, func(s string) bool { return strings.Contains(line, s) })
+	return slices.ContainsFunc([]string{raceReport, "panic: ", "fatal error: "}, func(s string) bool { return strings.Contains(line, s) })
 }
 
 // provedNothing reports whether a test was skipped, or all of its subtests were.

@@ -25,7 +25,7 @@ func TestFlaky1(t *testing.T)  { flake(t) }
 func TestFlaky2(t *testing.T)  { flake(t) }
 func TestPanic(t *testing.T)   { if first(t) { panic("boom") } }
 func TestExit(t *testing.T)    { if first(t) { os.Exit(3) } }
-func TestRace(t *testing.T)    { if first(t) { fmt.Println("WARNING: DATA RACE"); t.Fail() } }
+func TestRace(t *testing.T)    { if first(t) { fmt.Println("WARNING: DATA RACE") } }
 func TestLost(t *testing.T)    { if first(t) { t.Run("sub", func(t *testing.T) { t.Attr("` + testenv.BrokenPromise + `", "true"); t.Error("a write is gone") }) } }
 func TestSkip(t *testing.T)    { t.Skip("no pool") }
 func TestSkipAll(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Skip("no pool") }) }

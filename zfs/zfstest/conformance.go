@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,13 +52,13 @@ func Conformance(t *testing.T, newEnv func(t *testing.T) Env) {
 	}
 	for _, g := range groups {
 		t.Run(g.name, func(t *testing.T) {
-			for name, fn := range g.tests {
+			for _, name := range slices.Sorted(maps.Keys(g.tests)) {
 				t.Run(name, func(t *testing.T) {
 					s := &suite{Env: newEnv(t)}
 					var err error
 					s.caps, err = s.Host.Capabilities(t.Context())
 					ok(t, err)
-					fn(t, s)
+					g.tests[name](t, s)
 				})
 			}
 		})

@@ -2,6 +2,7 @@ package zfstest
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,19 +11,22 @@ import (
 	"path/filepath"
 	"sort"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"tarn/internal/testenv"
 )
 
+// randomCalls makes the results of random differ from each other.
+var randomCalls atomic.Uint64
+
 // random returns n incompressible bytes.
 func random(n int) []byte {
 	b := make([]byte, n)
 	var seed [32]byte
-	for i := range seed {
-		seed[i] = byte(rand.Uint32())
-	}
+	binary.LittleEndian.PutUint64(seed[:], testenv.Seed())
+	binary.LittleEndian.PutUint64(seed[8:], randomCalls.Add(1))
 	_, _ = rand.NewChaCha8(seed).Read(b) // never fails
 	return b
 }

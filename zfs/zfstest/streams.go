@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
 	"tarn/zfs"
 )
 
@@ -184,7 +185,7 @@ func testFlips(t *testing.T, s *suite) {
 	rng := rand.New(rand.NewPCG(1, uint64(len(all))))
 	begun := time.Now()
 	for i := range flips {
-		if s.Slow && i >= 40 && time.Since(begun) > slowTime {
+		if s.Slow && testenv.Timed() && i >= 40 && time.Since(begun) > slowTime {
 			t.Logf("%d of %d flips in %v", i, flips, slowTime)
 			break
 		}
