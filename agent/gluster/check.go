@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -16,6 +17,9 @@ import (
 )
 
 const install = "run `apt install glusterfs-server nfs-ganesha-gluster dbus-daemon`"
+
+const getGanesha = "Debian 12 and Ubuntu 24.04 have version 4; on Debian 13, add trixie-backports to apt's sources, " +
+	"and run `apt install -t trixie-backports nfs-ganesha nfs-ganesha-gluster`"
 
 // Check returns an error, with its remedy, unless the engine can run on this host. It runs a program
 // only if the program's file has changed, so it may be called often.
@@ -30,12 +34,12 @@ func Check(ctx context.Context) error {
 	if len(debian)+len(others) == 0 {
 		return errors.New("needs NFS-Ganesha's library libfsalgluster.so: " + install)
 	}
-	if err := checkVersion(ctx, "GlusterFS 10 or 11", 10, 11, "glusterfsd", "--version"); err != nil {
+	if err := checkVersion(ctx, "GlusterFS 10 or 11", []int{10, 11}, install, "glusterfsd", "--version"); err != nil {
 		return err
 	}
-	// From 5.9 to at least 6.5, handle_release of the GLUSTER library uses a handle that it has just cleared.
-	// So the server crashes when a file is deleted, or looked up twice.
-	if err := checkVersion(ctx, "NFS-Ganesha 4 (later versions crash on GlusterFS)", 4, 4, "ganesha.nfsd", "-v"); err != nil {
+	// From 5.9 to 6.5, handle_release of the GLUSTER library uses a handle that it has just cleared. So the
+	// server crashes when a file is deleted, or looked up twice. Versions 7 and 8 are not tested.
+	if err := checkVersion(ctx, "NFS-Ganesha 4 or 9 (5 and 6 crash on GlusterFS)", []int{4, 9}, getGanesha, "ganesha.nfsd", "-v"); err != nil {
 		return err
 	}
 	if os.Geteuid() != 0 {
@@ -61,8 +65,8 @@ type programFile struct {
 
 var versionPattern = regexp.MustCompile(`(?:glusterfs |Release = V?)((\d+)[.\w-]*)`)
 
-// checkVersion returns an error unless the major version of a program is between first and last.
-func checkVersion(ctx context.Context, wanted string, first, last int, program, flag string) error {
+// checkVersion returns an error unless the major version of a program is one of majors.
+func checkVersion(ctx context.Context, wanted string, majors []int, remedy, program, flag string) error {
 	path, _ := exec.LookPath(program) // Stat fails, too
 	info, err := os.Stat(path)
 	if err != nil {
@@ -81,8 +85,8 @@ func checkVersion(ctx context.Context, wanted string, first, last int, program, 
 	if found == nil {
 		return fmt.Errorf("`%s %s` prints no version: %s", program, flag, install)
 	}
-	if major, _ := strconv.Atoi(string(found[2])); major < first || major > last {
-		return fmt.Errorf("needs %s, not %s: on Debian 12, %s", wanted, found[1], install)
+	if major, _ := strconv.Atoi(string(found[2])); !slices.Contains(majors, major) {
+		return fmt.Errorf("needs %s, not %s: %s", wanted, found[1], remedy)
 	}
 	return nil
 }

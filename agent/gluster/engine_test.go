@@ -107,7 +107,7 @@ func TestVersionsAreChecked(t *testing.T) {
 		if err := os.WriteFile(program, []byte("#!/bin/sh\necho "+said), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		err := checkVersion(t.Context(), "GlusterFS", 10, 11, program, "--version")
+		err := checkVersion(t.Context(), "GlusterFS", []int{10, 11}, install, program, "--version")
 		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%q: %v", said, err)
 		}
