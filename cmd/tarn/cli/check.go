@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,7 +16,21 @@ import (
 
 // checkCmd is a monitoring plugin for Nagios and Icinga. It also works as a cron job.
 type checkCmd struct {
-	Timeout time.Duration `help:"Timeout for the whole check." default:"8s"`
+	Timeout seconds `short:"t" help:"Timeout for the whole check, as a duration or in seconds." default:"8s"`
+	Version bool    `short:"V" help:"Print the version, and check nothing."`
+}
+
+// seconds is a duration that may lack its unit, as the Monitoring Plugins guidelines write it.
+type seconds struct{ time.Duration }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *seconds) UnmarshalText(text []byte) (err error) {
+	if s.Duration, err = time.ParseDuration(string(text)); err != nil {
+		if n, bare := strconv.ParseUint(string(text), 10, 31); bare == nil {
+			s.Duration, err = time.Duration(n)*time.Second, nil
+		}
+	}
+	return err
 }
 
 // verdict is an exit code as the Monitoring Plugins guidelines define it.
@@ -36,6 +51,10 @@ func (v verdict) Error() string { return v.String() }
 
 // Run opens the client itself, so that a missing configuration is reported as UNKNOWN.
 func (c *checkCmd) Run(ctx context.Context, a *app) error {
+	if c.Version {
+		_, err := fmt.Fprintln(a.stdout, "tarn", a.Version)
+		return err
+	}
 	s, err := c.fetchStatus(ctx, a)
 	if err != nil {
 		return a.reportUnknown(err)
@@ -68,9 +87,9 @@ func (c *checkCmd) fetchStatus(ctx context.Context, a *app) (*tarnv1.ClusterStat
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout.Duration)
 	defer cancel()
-	brief, cancel := context.WithTimeout(ctx, c.Timeout/2)
+	brief, cancel := context.WithTimeout(ctx, c.Timeout.Duration/2)
 	defer cancel()
 	s, err := api.Operator.GetStatus(brief, &tarnv1.GetStatusRequest{})
 	if command.ExitCode(err) != exitUnavailable {
