@@ -4,9 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"tarn/agent/place"
 	"tarn/agent/replicate"
+	"tarn/controlplane/client"
+	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -59,14 +66,51 @@ func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
 // Run gives each dataset back. It continues after a failure and returns all errors.
 func (d *Departure) Run(ctx context.Context) error {
 	var errs []error
+	bases := map[string]bool{}
 	for _, l := range d.Datasets {
+		bases[l.Base()] = true
 		if err := l.GiveBack(ctx, d.storage); err != nil {
 			errs = append(errs, fmt.Errorf("give %s back: %w", l.Dataset.Name, err))
 		} else if l.InPlace() && l.Dataset.Mountpoint != "" {
 			_ = place.Seal(l.Dataset.Mountpoint, false) // its file system may have no such flag
 		}
 	}
+	delete(bases, "")
+	for base := range bases {
+		if err := d.storage.Inherit(ctx, base, zfs.PropSystemdIgnore); err != nil && !errors.Is(err, zfs.ErrNotExist) {
+			errs = append(errs, err)
+		}
+	}
 	return errors.Join(errs...)
+}
+
+// Serves reports whether any of the datasets becomes writable.
+func (d *Departure) Serves() bool {
+	return slices.ContainsFunc(d.Datasets, func(l replicate.Leaving) bool { return l.Active })
+}
+
+// Follow makes those datasets read-only whose shares go on elsewhere, by the cluster's answer to Leave.
+func (d *Departure) Follow(answer *tarnv1.LeaveResponse) {
+	for i, l := range d.Datasets {
+		d.Datasets[i].Active = l.Active && !slices.Contains(answer.GetCopyReplicaIds(), l.ReplicaID())
+	}
+}
+
+// Leave calls AgentService.Leave with the identity of the host. Except in a dry run, the agent must have stopped.
+func Leave(ctx context.Context, cfg Config, dryRun bool) (*tarnv1.LeaveResponse, error) {
+	material, err := identity.LoadMaterial(cfg.PKIDir)
+	if err != nil {
+		return nil, err
+	}
+	learned, _ := os.ReadFile(filepath.Join(cfg.DataDir, nodesFile)) // the configured addresses may do
+	api, err := client.New(client.Config{Addresses: slices.Compact(slices.Sorted(slices.Values(slices.Concat(cfg.Join, strings.Fields(string(learned)))))), TLS: material.ClientConfig(identity.RoleControl)})
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return api.Agent.Leave(ctx, &tarnv1.LeaveRequest{HostId: material.Identity().ID, DryRun: dryRun})
 }
 
 // Close releases the storage.

@@ -9,10 +9,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"tarn/agent/export"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
+	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -25,6 +27,7 @@ type examiner struct {
 	workers *workers
 	places  replicate.Places
 	trees   *trees
+	surveys map[string]*retention.Survey // by pool
 }
 
 // errQuestion is the answer to a kind of inquiry that this version does not support.
@@ -73,7 +76,23 @@ func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQues
 	if err != nil {
 		return nil, err
 	}
-	return worker.Preview(ctx, q.GetKeep())
+	preview, err := worker.Preview(ctx, q)
+	if err != nil || len(q.GetMemberReplicaIds()) == 0 {
+		return preview, err
+	}
+	pool, _, _ := strings.Cut(worker.Dataset(), "/")
+	seen, err := e.surveys[pool].Since(ctx, time.Now())
+	for _, id := range q.GetMemberReplicaIds() {
+		if member := e.workers.worker(id); member != nil {
+			total, going := member.CountSnapshots(q, seen)
+			preview.Members, preview.MemberSnapshots = preview.GetMembers()+1, preview.GetMemberSnapshots()+int32(total)
+			preview.Total, preview.Going = preview.GetTotal()+int32(total), preview.GetGoing()+int32(going)
+			if going > 0 {
+				preview.FreedBytes = -1
+			}
+		}
+	}
+	return preview, err
 }
 
 func (e *examiner) listHistory(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
@@ -94,10 +113,15 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if _, ok := e.cfg.pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
 	}
+	foresee := e.foreseeDataset
 	if q.GetTree() != nil {
-		return e.foreseeTree(ctx, q)
+		foresee = e.foreseeTree
 	}
-	return e.foreseeDataset(ctx, q)
+	found, err := foresee(ctx, q)
+	if err == nil && found.GetObstacle() == "" && !q.GetCreate() {
+		err = replicate.ForeseeHistory(ctx, e.storage, q, found)
+	}
+	return found, err
 }
 
 func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
@@ -163,7 +187,7 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	for _, guid := range q.GetCopyOf() {
 		if name := holders[guid]; name != "" {
 			return e.foreseeAdoption(ctx, &tarnv1.ManageQuestion{
-				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(), Tree: q.GetTree(),
+				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(), Tree: q.GetTree(), Keep: q.GetKeep(),
 			})
 		}
 	}

@@ -21,7 +21,6 @@ type workerFactory struct {
 	storage  *hostStorage
 	pools    *hostPools
 	mirrors  *mirrors
-	surveys  map[string]*retention.Survey // by pool
 	lease    *hostLease
 	nfs      *nfsServer
 	reports  *reports
@@ -33,13 +32,10 @@ type workerFactory struct {
 
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
 func newWorkerFactory(cfg Config, storage *hostStorage, places replicate.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
-	f = &workerFactory{storage: storage, mirrors: m, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
+	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters}
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
-	for _, pool := range cfg.Pools {
-		f.surveys[pool.Name] = retention.NewSurvey(replicaListing{storage, l.workers, cfg.root(pool.Name)}, cfg.root(pool.Name))
-	}
 	f.common = replicate.Config{
-		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board,
+		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
 		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: openTargets(cfg),
 		Damage: p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
@@ -66,7 +62,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	f.counters.Follow(as.GetShareId())
 	c := f.common
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
-	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
+	c.Cadence, c.Survey, c.Lease = cadence, f.pools.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
 	if f.offsite != nil {

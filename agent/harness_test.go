@@ -22,6 +22,7 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/controlplane/observe"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/proto/tarn/v1/tarnv1connect"
 	"tarn/zfs/zfstest"
 )
 
@@ -35,6 +36,7 @@ const (
 // plane is a control plane in memory: it hands out what a test assigns and
 // remembers what it is told.
 type plane struct {
+	tarnv1connect.UnimplementedAgentServiceHandler
 	mu          sync.Mutex
 	changed     chan struct{}
 	hosts       map[string]*tarnv1.Host

@@ -12,6 +12,7 @@ import (
 	"tarn/agent/cadence"
 	"tarn/agent/pools"
 	"tarn/agent/replicate"
+	"tarn/agent/retention"
 	"tarn/agent/stream"
 	"tarn/metrics"
 	"tarn/zfs"
@@ -28,6 +29,8 @@ type hostPools struct {
 	rooms      map[string]*pools.Room      // by pool
 	properties []*pools.Properties
 	board      *stream.Board // announces the newest snapshots to receivers
+	clocks     *retention.Clocks
+	surveys    map[string]*retention.Survey // by pool
 	workers    *workers
 	// news triggers a report, and again triggers a new registration.
 	news, again signal
@@ -35,6 +38,7 @@ type hostPools struct {
 
 func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
 	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, rooms: map[string]*pools.Room{}, board: stream.NewBoard()}
+	p.clocks, p.surveys = retention.NewClocks(), map[string]*retention.Survey{}
 	var names []string
 	roots := map[string]string{}
 	for _, pool := range cfg.Pools {
@@ -67,17 +71,17 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 // watchReplicas sets up the monitoring of one pool's free space and of its replicas' properties and exports.
 func (p *hostPools) watchReplicas(storage *hostStorage, pool, root string, log *slog.Logger) {
 	listing := replicaListing{storage, p.workers, root}
+	p.surveys[pool] = retention.NewSurvey(listing, root)
 	p.sharing = append(p.sharing, &sharing{storage: listing, roots: []string{root}, log: log})
 	p.properties = append(p.properties, &pools.Properties{Storage: listing, Root: root, Log: log, Workers: func() []*replicate.Worker {
-		all, _ := p.workers.on(pool)
-		return all
+		return p.workers.on(pool)
 	}})
-	p.rooms[pool] = &pools.Room{Storage: listing, Root: root, Freeing: storage.freeingFunc(pool), Log: log, Replicas: func() (list []pools.Shedder, serving bool) {
-		all, serving := p.workers.on(pool)
+	p.rooms[pool] = &pools.Room{Storage: listing, Root: root, Freeing: storage.freeingFunc(pool), Log: log, Replicas: func() (list []pools.Shedder) {
+		all := p.workers.on(pool)
 		for _, w := range all {
 			list = append(list, w)
 		}
-		return list, serving
+		return list
 	}}
 }
 
@@ -161,9 +165,9 @@ func (p *preparer) setMissingProperties(ctx context.Context, root string, want m
 }
 
 // properties returns the properties of a pool's base dataset, which is never mounted itself. Its
-// children inherit readonly=on and sharenfs=off, so an interrupted stream or a booting host exposes
-// nothing. They also inherit setuid=off and devices=off, so received files grant no privileges on the
-// host; on clients, their own mount options decide that.
+// children inherit readonly=on and sharenfs=off, and get no mount units of systemd, so an interrupted
+// stream or a booting host exposes nothing. They also inherit setuid=off and devices=off, so received
+// files grant no privileges on the host; on clients, their own mount options decide that.
 func (p *preparer) properties(pool string) map[string]string {
 	props := map[string]string{zfs.PropCanMount: "off"}
 	if p.cfg.Storage == StorageDir {
@@ -172,7 +176,7 @@ func (p *preparer) properties(pool string) map[string]string {
 	for _, name := range []string{propShareNFS, zfs.PropSetuid, zfs.PropDevices} {
 		props[name] = "off"
 	}
-	props[zfs.PropReadOnly] = "on"
+	props[zfs.PropReadOnly], props[zfs.PropSystemdIgnore] = "on", "on"
 	if c, _ := p.cfg.pool(pool); c.Mountpoint != "" {
 		props[zfs.PropMountpoint] = filepath.Clean(c.Mountpoint)
 	}

@@ -2,12 +2,15 @@ package agent
 
 import (
 	"context"
+	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/protostrings"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
 // coalesce is how long changes are collected into one report.
@@ -27,6 +30,8 @@ type reporter struct {
 	live      *liveness
 	clients   *connections
 	offsite   *offsiteHost // nil unless the host is off-site
+	// mends is set once a report had text that is not UTF-8, such as a path in an error of ZFS.
+	mends bool
 }
 
 // Run sends reports and answers the leader's inquiries until ctx ends.
@@ -84,7 +89,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
 	if full {
-		req.Pools = poolReports(r.pools.Status())
+		req.Pools = r.pools.reports()
 		req.Connections = r.clients.report(r.lease.workers.assignments())
 	}
 	req.Answers, req.Purges = r.inquiries.take(), r.pools.purges.Reports()
@@ -93,11 +98,15 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	}
 	r.pools.orphans.Tell(req)
 	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
-	resp, err := call(ctx, r.control, "Report", callTimeout, r.control.Report, req)
+	resp, err := call(ctx, r.control, "Report", callTimeout, r.control.Report, r.encodable(req))
 	if err != nil {
+		if _, unfit := proto.Marshal(req); unfit != nil {
+			r.mends = true
+		}
 		r.reports.giveBack(req)
 		r.inquiries.notSent(req.GetAnswers(), err)
 	} else {
+		r.pools.clocks.Hear(resp)
 		r.peers.revoke(resp.GetRevocations())
 		r.inquiries.sent(req.GetAnswers())
 		r.inquiries.ask(resp.GetInquiries())
@@ -107,11 +116,21 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	return resp.GetWantFull(), err
 }
 
-func poolReports(status []zfs.PoolStatus) []*tarnv1.PoolReport {
+// encodable returns req, or a copy of it with all text in UTF-8.
+func (r *reporter) encodable(req *tarnv1.ReportRequest) *tarnv1.ReportRequest {
+	if r.mends {
+		req = proto.CloneOf(req)
+		protostrings.Mend(req, func(_ protoreflect.FieldDescriptor, text string) string { return strings.ToValidUTF8(text, "?") })
+	}
+	return req
+}
+
+func (h *hostPools) reports() []*tarnv1.PoolReport {
 	var pools []*tarnv1.PoolReport
-	for _, p := range status {
+	for _, p := range h.Status() {
 		pools = append(pools, &tarnv1.PoolReport{
 			Name: p.Name, TotalCapacityGib: float64(p.Size) / gib, FreeCapacityGib: float64(p.Free) / gib, Health: p.Health,
+			Shortages: h.rooms[p.Name].Shortages(),
 		})
 	}
 	return pools

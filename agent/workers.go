@@ -252,14 +252,14 @@ func (w *workers) all() []*unit {
 	return all
 }
 
-// on returns the running workers of a pool, and whether one of them has an active replica.
-func (w *workers) on(pool string) (list []*replicate.Worker, serving bool) {
+// on returns the running workers of a pool.
+func (w *workers) on(pool string) (list []*replicate.Worker) {
 	for _, as := range w.assignments() {
 		if worker := w.worker(as.GetReplicaId()); worker != nil && as.GetPool() == pool {
-			list, serving = append(list, worker), serving || as.GetRole() == tarnv1.Role_ROLE_ACTIVE
+			list = append(list, worker)
 		}
 	}
-	return list, serving
+	return list
 }
 
 // errNotHere is returned to a peer that asks for a replica that this host does not have.

@@ -144,7 +144,7 @@ func (tx *txn) spreadTo(m, group *tarnv1.Share, r *tarnv1.Replica, args proto.Me
 	case *raftv1.SetShareSpecs:
 		next := changeShare(m)
 		followSpecs(next, now, isEncrypted(m))
-		tx.saveShare(m, next)
+		tx.followKeep(m, tx.saveShare(m, next), c.GetNow())
 	case *raftv1.AllowAccess, *raftv1.UpdateAccess, *raftv1.DenyAccess:
 		if now.GetAccessRevision() != group.GetAccessRevision() {
 			tx.raiseAccess(m)
@@ -177,7 +177,7 @@ func (tx *txn) spreadToReplica(r *tarnv1.Replica, args proto.Message) (err *Erro
 	case *raftv1.DeleteReplica:
 		_, err = tx.deleteReplica(&raftv1.DeleteReplica{Id: r.GetId(), Force: c.GetForce()})
 	case *raftv1.SetReplicaKeep:
-		_, err = tx.setReplicaKeep(&raftv1.SetReplicaKeep{Id: r.GetId(), Keep: c.GetKeep()})
+		_, err = tx.setReplicaKeep(&raftv1.SetReplicaKeep{Id: r.GetId(), Keep: c.GetKeep(), Now: c.GetNow()})
 	case *raftv1.SetReplicaOffsite:
 		_, err = tx.setReplicaOffsite(&raftv1.SetReplicaOffsite{Id: r.GetId(), Offsite: c.GetOffsite()})
 	case *raftv1.UnmanageReplica:

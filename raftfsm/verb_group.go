@@ -78,6 +78,7 @@ func (tx *txn) addMember(group *tarnv1.Share, d *tarnv1.TreeDataset) bool {
 	}
 	followSpecs(s, group, d.GetEncrypted())
 	r := &tarnv1.Replica{Id: derivedID(s.GetId(), owner.GetId()), Pool: owner.GetPool(), ManagedFrom: TreeRoot(owner) + "/" + d.GetName(), Keep: owner.GetKeep()}
+	r.KeepsEarlier = owner.GetKeepsEarlier()
 	if d.GetName() == "" || tx.checkPlace(r, s, host) != nil {
 		return false
 	}
@@ -112,7 +113,7 @@ func (tx *txn) addMemberCopy(m *tarnv1.Share, beside *tarnv1.Replica) bool {
 	host, _ := tx.s.Host(beside.GetHostId())
 	asked := &tarnv1.Replica{
 		Id: derivedID(m.GetId(), tx.s.index, beside.GetId()), Pool: beside.GetPool(), Dataset: TreeRoot(beside) + "/" + m.GetMemberName(),
-		Keep: beside.GetKeep(), NoHistory: beside.GetNoHistory(),
+		Keep: beside.GetKeep(), NoHistory: beside.GetNoHistory(), KeepsEarlier: beside.GetKeepsEarlier(),
 	}
 	if asked.Offsite = beside.GetOffsite(); IsOffsite(beside) {
 		asked.Dataset = ""

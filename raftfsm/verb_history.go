@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -22,12 +24,50 @@ func (tx *txn) setReplicaKeep(c *raftv1.SetReplicaKeep) (*tarnv1.Replica, *Error
 	if !ok {
 		return nil, missing("id", "replica", c.GetId())
 	}
-	if s, _ := tx.s.Share(old.GetShareId()); Mirrored(s) {
+	s, _ := tx.s.Share(old.GetShareId())
+	if Mirrored(s) {
 		return nil, NotForMirror(s, "keep", "history")
 	}
 	next := proto.CloneOf(old)
 	next.Keep = c.GetKeep()
+	tx.replaceKeep(next, extraspec.KeepText(s, old), extraspec.KeepText(s, next), c.GetNow())
 	return tx.saveReplica(old, next), nil
+}
+
+// followKeep lets the replicas without a policy of their own follow a change of their share's.
+func (tx *txn) followKeep(old, next *tarnv1.Share, now bool) {
+	for _, r := range tx.s.ReplicasOfShare(old.GetId()) {
+		if changed := proto.CloneOf(r); r.GetKeep() == "" {
+			tx.replaceKeep(changed, extraspec.KeepText(old, r), extraspec.KeepText(next, r), now)
+			tx.saveReplica(r, changed)
+		}
+	}
+}
+
+// maxFormerKeeps limits a replica's former policies. More are replaced by one that keeps everything.
+const maxFormerKeeps = 16
+
+// replaceKeep records in r that its policy changes from old to next. With now, no former policy remains.
+func (tx *txn) replaceKeep(r *tarnv1.Replica, old, next string, now bool) {
+	if tx.s.minVersion < Version9 || old == next && !now {
+		return
+	}
+	former := &tarnv1.FormerKeep{Keep: old, KeptEarlier: r.GetKeepsEarlier(), Until: timestamppb.New(tx.now.AsTime().Add(extraspec.KeepGrace))}
+	running := slices.DeleteFunc(r.FormerKeeps, func(f *tarnv1.FormerKeep) bool { return compareTime(f.GetUntil(), tx.now) <= 0 })
+	if r.FormerKeeps, r.KeepsEarlier = nil, false; now {
+		return
+	}
+	for _, f := range running {
+		switch {
+		case f.GetKeep() == next:
+			r.KeepsEarlier = f.GetKeptEarlier()
+		case len(running) >= maxFormerKeeps:
+			former.Keep, former.KeptEarlier = extraspec.KeepAll, former.GetKeptEarlier() || f.GetKeptEarlier()
+		default:
+			r.FormerKeeps = append(r.FormerKeeps, f)
+		}
+	}
+	r.FormerKeeps = append(r.FormerKeeps, former)
 }
 
 // checkOrigin validates a share that is cloned from a state in another share's history. It must be

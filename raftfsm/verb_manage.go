@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -154,4 +155,20 @@ func (tx *txn) settleSize(s *tarnv1.Share, r *tarnv1.Replica, size int64) *tarnv
 	next := changeShare(s)
 	next.SizeGib = size
 	return tx.saveShare(s, next)
+}
+
+// EndsWithHost reports whether a share ends when the host of its replica r leaves the cluster. A share whose
+// promotion has begun goes on, and so does a writable one, whose other replicas need no promotion.
+func EndsWithHost(s *tarnv1.Share, r *tarnv1.Replica) bool {
+	return s.GetFencing().GetOwnerReplicaId() == r.GetId() && !isFencing(s) && !Mirrored(s)
+}
+
+// endHostShares forgets the shares that end with a host. Their other replicas become orphans.
+func (tx *txn) endHostShares(c *raftv1.EndHostShares) *Error {
+	for _, r := range slices.Collect(tx.s.ReplicasOnHost(c.GetHostId())) {
+		if s, _ := tx.s.Share(r.GetShareId()); EndsWithHost(s, r) {
+			tx.removeReplica(r)
+		}
+	}
+	return nil
 }

@@ -277,6 +277,11 @@ func (tx *txn) removeReplica(r *tarnv1.Replica) {
 	if s.GetFencing().GetOwnerReplicaId() != r.GetId() {
 		tx.purgeRules(s)
 		tx.forgetUnheard(s.GetId(), r.GetId())
+		if s, ok := tx.s.Share(s.GetId()); ok && tx.s.minVersion >= Version9 && r.GetLaunchedAt() != nil {
+			next := changeShare(s)
+			next.CopyRemovedAt = tx.now
+			tx.saveShare(s, next)
+		}
 		return
 	}
 	// Secondaries are left only if the owner's status was reset by hand. Their data stay, as orphans.

@@ -210,6 +210,9 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 	if r.GetManagedFrom() != "" {
 		r.Status = tarnv1.Status_STATUS_MANAGE_STARTING
 	}
+	if tx.s.minVersion >= Version9 {
+		r.KeepsEarlier = asked.GetKeepsEarlier()
+	}
 	if h.GetOffsite() {
 		r.Offsite, r.Keep, r.Container = offsiteSettings(asked.GetOffsite()), cmp.Or(r.GetKeep(), extraspec.OffsiteKeep), ""
 	}

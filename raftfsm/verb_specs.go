@@ -54,6 +54,7 @@ func (tx *txn) setShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
 		tx.noteAddress(next, now.GetPoolId(), now.GetAddress())
 	}
 	next = tx.saveShare(old, next)
+	tx.followKeep(old, next, c.GetNow())
 	if old.GetReplicationType() != next.GetReplicationType() {
 		tx.updateReplicaRoles(next)
 	}

@@ -41,6 +41,7 @@ var verbs = map[string]verb{
 	"register_host":        withResult(baseVersion, (*txn).registerHost),
 	"set_host_admin_state": withResult(baseVersion, (*txn).setHostAdminState),
 	"remove_host":          noResult(baseVersion, (*txn).removeHost),
+	"end_host_shares":      noResult(Version9, (*txn).endHostShares),
 	"purge_divergent_copy": withResult(Version6, (*txn).purgeDivergentCopy),
 
 	"create_share":       withResult(baseVersion, (*txn).createShare),

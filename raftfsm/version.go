@@ -32,7 +32,8 @@ const (
 	// Replica.behind_since, audit hashes without the texts of refusals, writable shares, the
 	// record of promotions, drains with a target, notifications, replicas in place, and share groups.
 	Version8 = 8
-	// Version9 adds off-site hosts, recovery from them, and service addresses of groups. A group's snapshot
+	// Version9 adds off-site hosts, recovery from them, service addresses of groups, chat receivers, the grace
+	// period of retention policies, and the end of a leaving host's shares. A group's snapshot
 	// no longer waits for a member that has left, and a writable share keeps its replicas until a replacement runs.
 	Version9 = 9
 	// CommandVersion is the newest version of Command that this build understands.
@@ -54,7 +55,8 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if share := cmd.GetCreateShare().GetShare(); usesOffsite(cmd) || share.GetTree() != nil && WantsAddress(share) {
+	if share := cmd.GetCreateShare().GetShare(); usesOffsite(cmd) || share.GetTree() != nil && WantsAddress(share) ||
+		cmd.GetAddReceiver().GetReceiver().GetKind() == tarnv1.ReceiverKind_RECEIVER_KIND_CHAT {
 		return Version9
 	}
 	if usesHistory(cmd) || usesWantedReplicas(cmd) || usesMirror(cmd) || usesPlace(cmd) || usesGroup(cmd) || cmd.GetPutQuota().GetForce() ||

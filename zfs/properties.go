@@ -69,6 +69,9 @@ var travelling = map[string]propertyRule{
 	"prefetch":           {class: ClassStorage, values: anyOf(`all|none|metadata`)},
 }
 
+// PropSystemdIgnore, if on, keeps zfs-mount-generator(8) from making a mount unit for a dataset.
+const PropSystemdIgnore = "org.openzfs.systemd:ignore"
+
 // steeringPrefixes are name prefixes of user properties that configure a tool on one host. They are
 // not replicated.
 var steeringPrefixes = []string{

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/retention"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -148,7 +149,12 @@ func (h hearing) isDue(kind tarnv1.HeldOrderKind, about subject, detail string, 
 // policy returns the rules of a's policy, and those of earlier policies that are still held.
 func (h hearing) policy(a *tarnv1.Assignment, e *Entry) *tarnv1.KeepPolicy {
 	var asked []Rule
+	keep := &tarnv1.KeepPolicy{}
 	for _, r := range a.GetKeep().GetRules() {
+		if r.GetUntil() != nil { // the hold time runs beside its grace period
+			keep.Rules = append(keep.Rules, r)
+			continue
+		}
 		asked = append(asked, Rule{r.GetUpTo().AsDuration(), r.GetEvery().AsDuration()})
 	}
 	e.Rules = slices.DeleteFunc(e.Rules, func(old Rule) bool {
@@ -156,7 +162,6 @@ func (h hearing) policy(a *tarnv1.Assignment, e *Entry) *tarnv1.KeepPolicy {
 	})
 	e.Rules = append(e.Rules, asked...)
 	slices.SortStableFunc(e.Rules, func(a, b Rule) int { return cmp.Compare(a.UpTo, b.UpTo) })
-	keep := &tarnv1.KeepPolicy{}
 	for _, r := range e.Rules {
 		keep.Rules = append(keep.Rules, &tarnv1.KeepRule{UpTo: durationpb.New(r.UpTo), Every: durationpb.New(r.Every)})
 	}
@@ -165,7 +170,7 @@ func (h hearing) policy(a *tarnv1.Assignment, e *Entry) *tarnv1.KeepPolicy {
 
 // coveredBy reports whether other keeps all that r keeps.
 func (r Rule) coveredBy(other Rule) bool {
-	return other.UpTo >= r.UpTo && (other.Every <= 0 || r.Every > 0 && r.Every%other.Every == 0)
+	return extraspec.KeepRule{For: other.UpTo, Every: other.Every}.Covers(extraspec.KeepRule{For: r.UpTo, Every: r.Every})
 }
 
 // removedSnapshots returns the users' snapshots that a has not listed for the hold time. Each is forgotten when

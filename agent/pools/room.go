@@ -3,12 +3,17 @@ package pools
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
+	"maps"
+	"path"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"tarn/agent/retention"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -18,18 +23,26 @@ const (
 	roomEvery = 5 * time.Second
 	roomShare = 20
 	// A pool's reserve of free space is leastReserve or 1/reserveShare of its size, whichever is
-	// larger.
+	// larger. That of a quota is 1/quotaShare of it.
 	leastReserve = 1 << 30
 	reserveShare = 20
+	quotaShare   = 3
+	// parentsEvery is the interval between searches for quotas above the replicas.
+	parentsEvery = time.Minute
 	// shedPatience is the timeout of one call of Shed.
 	shedPatience = 30 * time.Second
+	// maxShortages limits the shortages in a report.
+	maxShortages = 20
 )
 
 // Shedder is a replica that can destroy snapshots to free space.
 type Shedder interface {
 	Dataset() string
-	// Shed removes some snapshots of a rank, and returns how many.
-	Shed(ctx context.Context, rank retention.Rank) int
+	// Limits reports whether the replica is active, and whether its dataset has a quota.
+	Limits() (active, quota bool)
+	// Shed removes some snapshots of a rank, and returns how many. quota is the dataset whose quota is short,
+	// or "" for the pool.
+	Shed(ctx context.Context, rank retention.Rank, quota string) int
 }
 
 // Measurer is the part of the storage engine from which Room reads space usage.
@@ -38,26 +51,36 @@ type Measurer interface {
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 }
 
-// Room keeps the snapshots of a pool's replicas from filling it. A pool is short of space when its
-// free space is below both its reserve and the space that the snapshots use. The second condition
-// spares the snapshots of a pool that is full of files.
+// Room keeps the snapshots of a pool's replicas from filling the pool or a quota. Either is short of space
+// when its free space is below both its reserve and the space that the snapshots use. The second condition
+// spares the snapshots where the files have taken the space.
 type Room struct {
 	Storage Measurer
-	// Root is the dataset above all replicas of the pool.
-	Root string
-	// Replicas returns the pool's replicas, and whether one of them is active.
-	Replicas func() (all []Shedder, serving bool)
+	// Root is the base dataset of the pool's replicas.
+	Root     string
+	Replicas func() []Shedder
 	// Freeing returns the bytes of destroyed snapshots that the pool has yet to free. If nil, that is
 	// 0.
 	Freeing func(ctx context.Context) (int64, error)
 	Log     *slog.Logger
 
-	crowded atomic.Bool
+	crowded   atomic.Bool
+	shortages atomic.Pointer[[]*tarnv1.SpaceShortage]
+	// parents has the datasets above the replicas, and whether each had a quota at the time searched.
+	parents  map[string]bool
+	searched time.Time
+	// wasShort has the spaces that the last check left short.
+	wasShort map[string]bool
 }
 
 // Crowded reports whether the pool has active replicas and less than half its reserve free, although
 // no more snapshots can be destroyed.
 func (r *Room) Crowded() bool { return r.crowded.Load() }
+
+// Shortages returns the places with active replicas that stay short, since no more snapshots can be destroyed.
+func (r *Room) Shortages() []*tarnv1.SpaceShortage {
+	return *cmp.Or(r.shortages.Load(), new([]*tarnv1.SpaceShortage))
+}
 
 // Run checks the free space, and destroys snapshots when needed, until ctx ends.
 func (r *Room) Run(ctx context.Context) error {
@@ -68,71 +91,167 @@ func (r *Room) Run(ctx context.Context) error {
 		case <-time.After(rest):
 		}
 		begun := time.Now()
-		shed, err := r.makeRoom(ctx)
+		urgent, err := r.makeRoom(ctx)
 		if err != nil && ctx.Err() == nil {
 			r.Log.Debug("free space is not known", "root", r.Root, "err", err) // Watch reports a pool that is gone
 		}
-		if rest = roomEvery; !shed {
+		if rest = roomEvery; !urgent {
 			rest = min(max(rest, roomShare*time.Since(begun)), time.Minute)
 		}
 	}
 }
 
-// makeRoom destroys snapshots until the pool is no longer short of space: rank by rank, starting with
-// the replica whose snapshots use the most. It reports whether any were destroyed.
-func (r *Room) makeRoom(ctx context.Context) (shed bool, err error) {
-	replicas, serving := r.Replicas()
-	if len(replicas) == 0 {
-		return false, nil
-	}
-	s, err := r.measure(ctx, replicas)
-	for rank := retention.RankRecent; rank <= retention.RankAwaited && err == nil && s.short(); rank++ {
-		left := slices.DeleteFunc(slices.Clone(replicas), func(x Shedder) bool { return s.used[x.Dataset()] == 0 })
-		for len(left) > 0 && err == nil && s.short() {
-			slices.SortStableFunc(left, func(a, b Shedder) int { return cmp.Compare(s.used[b.Dataset()], s.used[a.Dataset()]) })
-			patient, cancel := context.WithTimeout(ctx, shedPatience)
-			if left[0].Shed(patient, rank) == 0 {
-				left = left[1:]
-			} else {
-				shed = true
-				s, err = r.measure(ctx, replicas)
+// makeRoom relieves the pool and each quota that is short of space, rank by rank. urgent is true if it has
+// destroyed snapshots, or has found a new shortage.
+func (r *Room) makeRoom(ctx context.Context) (urgent bool, err error) {
+	replicas := r.Replicas()
+	spaces, err := r.measure(ctx, replicas)
+	for _, quota := range slices.Sorted(maps.Keys(spaces)) {
+		for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {
+			for able := slices.Clone(spaces[quota].replicas); len(able) > 0 && spaces[quota].short(); {
+				if !spaces[quota].shedFirst(ctx, able, rank) {
+					able = able[1:]
+					continue
+				}
+				urgent = true
+				spaces, err = r.measure(ctx, replicas)
 			}
-			cancel()
 		}
 	}
-	r.crowded.Store(err == nil && serving && s.short() && s.free < s.reserve/2)
-	return shed, err
+	return r.noteShortages(spaces) || urgent, err
 }
 
-// space is a pool's usage in bytes. used maps each dataset to the space of its snapshots, and is
-// filled only when the free space is below the reserve.
+// noteShortages records the spaces with active replicas that are still short, and reports whether one is new. A new
+// one is not reported yet, because the copies may not have answered the roll call.
+func (r *Room) noteShortages(spaces map[string]space) (news bool) {
+	var lasting []*tarnv1.SpaceShortage
+	short := map[string]bool{}
+	for _, quota := range slices.Sorted(maps.Keys(spaces)) {
+		s := spaces[quota]
+		short[quota] = s.short() && s.serving
+		if news = news || short[quota] && !r.wasShort[quota]; short[quota] && r.wasShort[quota] && len(lasting) < maxShortages {
+			lasting = append(lasting, &tarnv1.SpaceShortage{Dataset: quota, FreeBytes: s.free, SnapshotBytes: s.snapshots})
+		}
+	}
+	r.wasShort = short
+	r.crowded.Store(short[""] && spaces[""].free < spaces[""].reserve/2)
+	r.shortages.Store(&lasting)
+	return news
+}
+
+// space is the usage in bytes of a pool, or of the dataset quota with all below it.
 type space struct {
+	quota                    string
 	free, reserve, snapshots int64
-	used                     map[string]int64
+	// serving is true if the space has an active replica.
+	serving bool
+	// replicas are those whose snapshots take some of the space, and listed has their datasets.
+	replicas []Shedder
+	listed   map[string]zfs.Dataset
 }
 
 func (s space) short() bool { return s.free < min(s.reserve, s.snapshots) }
 
-func (r *Room) measure(ctx context.Context, replicas []Shedder) (s space, err error) {
-	base, err := r.Storage.Dataset(ctx, r.Root)
-	s.free, s.reserve = base.Available, max(leastReserve, (base.Used+base.Available)/reserveShare)
-	if err != nil || s.free >= s.reserve {
-		return s, err
+// shedFirst sorts able by the space of their snapshots, and reports whether the largest could destroy some.
+func (s space) shedFirst(ctx context.Context, able []Shedder, rank retention.Rank) bool {
+	slices.SortStableFunc(able, func(a, b Shedder) int {
+		return cmp.Compare(s.listed[b.Dataset()].SnapshotsUsed, s.listed[a.Dataset()].SnapshotsUsed)
+	})
+	ctx, cancel := context.WithTimeout(ctx, shedPatience)
+	defer cancel()
+	return able[0].Shed(ctx, rank, s.quota) > 0
+}
+
+// measure returns the spaces that are below their reserves, by the dataset with the quota; "" is the pool. It
+// lists the replicas only if the pool is below its reserve, or if one of them has a quota.
+func (r *Room) measure(ctx context.Context, replicas []Shedder) (map[string]space, error) {
+	if len(replicas) == 0 {
+		return nil, nil
 	}
-	if r.Freeing != nil {
-		freeing, err := r.Freeing(ctx)
-		if err != nil {
-			return s, err
-		}
-		s.free += freeing
+	pool, err := r.measurePool(ctx)
+	if err != nil {
+		return nil, err
+	}
+	limited, err := r.limitedParents(ctx, replicas)
+	tight := pool.free < pool.reserve || slices.ContainsFunc(limited, func(d zfs.Dataset) bool { return d.Quota-d.Used < d.Quota/quotaShare })
+	if err != nil || !tight && !slices.ContainsFunc(replicas, func(x Shedder) bool { _, quota := x.Limits(); return quota }) {
+		return nil, err
 	}
 	list, err := r.Storage.Datasets(ctx, r.Root)
-	s.used = make(map[string]int64, len(list))
+	if err != nil {
+		return nil, err
+	}
+	return belowReserve(pool, append(limited, list...), replicas), nil
+}
+
+// belowReserve is the result of measure for the datasets in list.
+func belowReserve(pool space, list []zfs.Dataset, replicas []Shedder) map[string]space {
+	all, listed := map[string]space{"": pool}, make(map[string]zfs.Dataset, len(list))
 	for _, d := range list {
-		s.used[d.Name] = d.SnapshotsUsed
+		if listed[d.Name] = d; d.Quota > 0 {
+			all[d.Name] = space{quota: d.Name, free: max(0, d.Quota-d.Used), reserve: d.Quota / quotaShare}
+		}
+	}
+	maps.DeleteFunc(all, func(_ string, s space) bool { return s.free >= s.reserve })
+	for _, x := range replicas {
+		active, _ := x.Limits()
+		for _, name := range append(parentsOf(x.Dataset()), x.Dataset(), "") {
+			s, tight := all[name]
+			if used := listed[x.Dataset()].SnapshotsUsed; used > 0 {
+				s.snapshots, s.replicas, s.listed = s.snapshots+used, append(s.replicas, x), listed
+			}
+			if s.serving = s.serving || active; tight {
+				all[name] = s
+			}
+		}
+	}
+	return all
+}
+
+// measurePool reads the pool's top dataset, since replicas in place are not below Root.
+func (r *Room) measurePool(ctx context.Context) (s space, err error) {
+	name, _, _ := strings.Cut(r.Root, "/")
+	top, err := r.Storage.Dataset(ctx, name)
+	s.free, s.reserve = top.Available, max(leastReserve, (top.Used+top.Available)/reserveShare)
+	if err != nil || s.free >= s.reserve || r.Freeing == nil {
+		return s, err
+	}
+	freeing, err := r.Freeing(ctx)
+	s.free += freeing
+	return s, err
+}
+
+// limitedParents returns the datasets with a quota above the replicas that are no replicas themselves. A parent
+// without a quota is read only once in parentsEvery.
+func (r *Room) limitedParents(ctx context.Context, replicas []Shedder) (limited []zfs.Dataset, err error) {
+	if time.Since(r.searched) >= parentsEvery {
+		r.parents, r.searched = map[string]bool{}, time.Now()
+	}
+	done := make(map[string]bool, len(replicas))
+	for _, x := range replicas {
+		done[x.Dataset()] = true
 	}
 	for _, x := range replicas {
-		s.snapshots += s.used[x.Dataset()]
+		for _, name := range parentsOf(x.Dataset()) {
+			if has, known := r.parents[name]; done[name] || known && !has {
+				continue
+			}
+			d, err := r.Storage.Dataset(ctx, name)
+			if err != nil && !errors.Is(err, zfs.ErrNotExist) {
+				return nil, err
+			}
+			if done[name], r.parents[name] = true, d.Quota > 0; d.Quota > 0 {
+				limited = append(limited, d)
+			}
+		}
 	}
-	return s, err
+	return limited, nil
+}
+
+// parentsOf returns the datasets above one. It leaves out the top dataset, whose quota is the pool's size.
+func parentsOf(dataset string) (names []string) {
+	for name := path.Dir(dataset); strings.Contains(name, "/"); name = path.Dir(name) {
+		names = append(names, name)
+	}
+	return names
 }

@@ -15,7 +15,7 @@ var natives = map[string]func(p Policy, value string) error{
 	"quota": amount, "refquota": amount, "reservation": amount, "refreservation": amount, "readonly": enum("on", "off"),
 	"canmount": enum("off", "noauto"), "overlay": enum("on"), "zoned": enum("off"), "setuid": enum("off"), "devices": enum("off"),
 	"sharenfs": enum("off"), "sharesmb": enum("off"), "encryption": word,
-	"keyformat": enum("raw"),
+	"keyformat": enum("raw"), zfs.PropSystemdIgnore: enum("on", "off"),
 	"keylocation": func(p Policy, v string) error {
 		if v == "prompt" {
 			return nil
@@ -67,9 +67,9 @@ func (p Policy) assignment(text string) error {
 	return p.mark(name, value)
 }
 
-// mark accepts valid user properties with the prefix "tarn:".
+// mark accepts valid user properties with the prefix "tarn:", and the one that prevents a mount unit.
 func (p Policy) mark(name, value string) error {
-	if !strings.HasPrefix(name, "tarn:") {
+	if !strings.HasPrefix(name, "tarn:") && name != zfs.PropSystemdIgnore {
 		return fmt.Errorf("property %.80q", name)
 	}
 	return zfs.ValidateUserProperty(name, value)

@@ -54,6 +54,7 @@ const (
 	doStartTarget    kind = "start the share's systemd target"
 	doStopTarget     kind = "stop the units that are bound to the share"
 	doClaim          kind = "claim name and path"
+	doDropMountUnit  kind = "keep systemd from mounting the dataset"
 	doLeaveLegacy    kind = "replace the legacy mount"
 	doPath           kind = "keep mountpoint"
 	doUnbar          kind = "make mountable"

@@ -1,11 +1,13 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -71,8 +73,15 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	} else if w.s.adoptsOrphan() && !w.s.inPlace() && before.props[zfs.PropMountpoint] == "" {
 		before.path = "" // an orphan's default path is named after a replica that no longer exists
 	}
-	err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{markFrom: d.Name, markWas: before.String()})
-	if err != nil {
+	record := map[string]string{markFrom: d.Name, markWas: before.String()}
+	if w.s.a.GetKeepsEarlier() {
+		versions, err := w.cfg.Engine.Versions(ctx, d.Name)
+		if err != nil {
+			return fmt.Errorf("list snapshots: %w", err)
+		}
+		record[markEarlier] = strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10)
+	}
+	if err := w.cfg.Engine.Set(ctx, d.Name, record); err != nil {
 		return fmt.Errorf("record what the dataset is like: %w", err)
 	}
 	// With an orphan's tarn:place, the new marks would complete the adoption. Its id goes first, because
@@ -207,7 +216,8 @@ func (w *Worker) dropHoldsAndSnapshots(ctx context.Context) error {
 			return err
 		}
 	}
-	staying := retention.Kept(w.s.a.GetKeep(), w.s.f.versions, time.Now(), false)
+	w.report() // the pruner reads the dataset's marks from the view
+	staying := w.pruner.History(w.s.a, w.s.f.versions)
 	staying[w.s.f.versions.Newest().GUID] = true
 	for _, v := range w.s.f.versions {
 		staying[v.GUID] = staying[v.GUID] || w.s.inPlace() && naming.CursorOwner(v) != ""
@@ -255,7 +265,7 @@ func (w *Worker) releaseAndPrune(ctx context.Context, v zfs.Version, stays bool)
 func (w *Worker) restore(ctx context.Context, d zfs.Dataset) error {
 	released := releasedPrefix + w.cfg.ReplicaID
 	if local(d, markReplica) != released {
-		if err := w.restoreProps(ctx, d); err != nil {
+		if err := cmp.Or(w.restoreMountUnit(ctx, d), w.restoreProps(ctx, d)); err != nil {
 			return err
 		}
 		if err := w.cfg.Engine.Set(ctx, d.Name, map[string]string{markReplica: released}); err != nil {

@@ -7,10 +7,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/place"
+	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -144,4 +146,35 @@ func addAccess(ctx context.Context, c Config, s *state, out *tarnv1.ManageFindin
 		}
 	}
 	return errors.Join(err, unread, hidden)
+}
+
+// maxQuotas limits the datasets with a quota that a finding names.
+const maxQuotas = 10
+
+// ForeseeHistory adds to found the number of snapshots that the policy of q would remove from the dataset or
+// its tree, and the quotas that its history would count towards.
+func ForeseeHistory(ctx context.Context, e retention.SurveyEngine, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) error {
+	root := q.GetDataset()
+	pool, _, _ := strings.Cut(root, "/")
+	list, err := e.Datasets(ctx, pool)
+	versions, unread := e.VersionsBelow(ctx, root)
+	if err = errors.Join(err, ignore(unread, zfs.ErrNotExist)); err != nil {
+		return fmt.Errorf("list snapshots and quotas: %w", err)
+	}
+	expiring := 0
+	for _, d := range list {
+		inside := strings.HasPrefix(d.Name+"/", root+"/") && !Excluded(d)
+		if inside {
+			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], time.Now())
+		}
+		// A single share's own quota becomes its refquota.
+		counts := inside && q.GetTree() != nil || found.GetInPlace() && strings.HasPrefix(root, d.Name+"/")
+		if counts && d.Quota > 0 {
+			if found.QuotaCount++; found.GetQuotaCount() <= maxQuotas {
+				found.QuotaDatasets = append(found.QuotaDatasets, d.Name)
+			}
+		}
+	}
+	found.ExpiringSnapshots = new(int32(expiring))
+	return nil
 }

@@ -79,6 +79,8 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.finishAside(ctx)
 	case doFinal:
 		return w.finalSnapshot(ctx)
+	case doDropMountUnit:
+		return w.dropMountUnit(ctx)
 	case doNotePeers:
 		return w.notePeers(ctx)
 	case doClearTail:

@@ -18,6 +18,7 @@ type facts struct {
 	awayPath string       // its mountpoint under that name
 	astray   bool         // ds is in place and mounted, but not at its mountpoint, as after zfs rename -u
 	marks    marks
+	earlier  uint64            // see markEarlier
 	received retention.Periods // in which ds followed another replica
 	versions zfs.History       // of ds, as the catalog had them when the step began
 	staging  *zfs.Dataset

@@ -60,6 +60,7 @@ func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv
 	w.mu.Lock()
 	states := statesOf(versions, w.view.lastState, w.assigned.GetRole())
 	w.mu.Unlock()
+	states, _ = retention.Redated(states, cmp.Or(q.GetNow(), timestamppb.Now()).AsTime())
 	answer := &tarnv1.HistoryAnswer{Total: int32(len(states))}
 	if q.GetAt() != nil && len(states) > 0 {
 		i := len(states) - 1

@@ -179,20 +179,45 @@ func TestOnlyTheActiveReplicaGivesUpHistory(t *testing.T) {
 	copied := a.states(6)[:3]
 	c.until("in sync", inSync(a, b))
 	for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {
-		if n := b.worker.Shed(t.Context(), rank); n > 0 {
+		if n := b.worker.Shed(t.Context(), rank, ""); n > 0 {
 			t.Errorf("the copy gave up %d snapshots of rank %d", n, rank)
 		}
 	}
 	b.kill()
 	alone := a.states(3)
 	for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {
-		for a.worker.Shed(t.Context(), rank) > 0 {
+		for a.worker.Shed(t.Context(), rank, "") > 0 {
 		}
 	}
 	if slices.ContainsFunc(copied, a.holds) || slices.ContainsFunc(alone, a.lacks) {
 		t.Errorf("the active replica has %v", a.snapshots(a.dataset()))
 	}
 	c.until("it is reported", func() bool { return a.report().GetEarlyPruning().GetCopied() > 0 })
+}
+
+// A copy that has not pulled for some time counts only if it answers the roll call.
+func TestOnlyACopyThatAnswersCounts(t *testing.T) {
+	for _, alive := range []bool{true, false} {
+		c, a, b := pair(t)
+		keepOnCopy(a, b, everyState)
+		a.change(func(as *tarnv1.Assignment) { as.Keep = everyState })
+		first := a.states(6)[0]
+		c.until("in sync", inSync(a, b))
+		if !alive {
+			b.kill()
+		}
+		a.worker.mu.Lock()
+		f := a.worker.followers[b.replica]
+		f.at = f.at.Add(-time.Minute)
+		a.worker.followers[b.replica] = f
+		a.worker.mu.Unlock()
+		shed := func() bool { return a.worker.Shed(t.Context(), retention.RankCopied, "") > 0 }
+		if alive {
+			c.until("the state goes", func() bool { return shed() && a.lacks(first) })
+		} else if shed() || shed() {
+			testenv.Broken(t, "a state went although its copy is gone")
+		}
+	}
 }
 
 // A tool takes a snapshot of a quiet copy. It is no state of the share, and retention does not hold it.

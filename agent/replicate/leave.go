@@ -71,6 +71,21 @@ func (l Leaving) Stays() bool { return l.Active && l.InPlace() }
 // InPlace reports whether the dataset is a replica in place.
 func (l Leaving) InPlace() bool { return local(l.Dataset, markPlace) != "" }
 
+// ReplicaID returns the id in the dataset's marks.
+func (l Leaving) ReplicaID() string { return marksOf(l.Dataset).replica }
+
+// Base returns the base dataset of the agent that had the replica, or "" if the dataset does not show it.
+func (l Leaving) Base() string {
+	pool, _, _ := strings.Cut(l.Dataset.Name, "/")
+	switch {
+	case l.InPlace():
+		return path.Join(pool, local(l.Dataset, markPlace))
+	case path.Base(l.Dataset.Name) == l.ReplicaID():
+		return path.Dir(l.Dataset.Name)
+	}
+	return ""
+}
+
 // GiveBack turns the replica into a plain dataset and keeps all its snapshots. The agent must not be
 // running. After an interruption, call PlanLeave and GiveBack again.
 func (l Leaving) GiveBack(ctx context.Context, e Engine) error {

@@ -60,7 +60,7 @@ func (w *Worker) retains() bool {
 		(role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY)
 }
 
-// measureHistory updates the space used by snapshots from the survey that retention has just used.
+// measureHistory updates the space in use from the survey that retention has just used.
 func (w *Worker) measureHistory(ctx context.Context) {
 	if w.cfg.Survey == nil {
 		return
@@ -68,6 +68,9 @@ func (w *Worker) measureHistory(ctx context.Context) {
 	seen, _ := w.cfg.Survey.Since(ctx, time.Now().Add(-w.maintainPause())) // retention has already reported a failure
 	if d, listed := seen.Datasets[w.l.dataset()]; listed {
 		w.s.f.ds.SnapshotsUsed = d.SnapshotsUsed
+		if seen.Begun.After(w.measured) {
+			w.s.f.ds.Used = d.Used
+		}
 	}
 }
 
@@ -147,6 +150,7 @@ func (w *Worker) prune(ctx context.Context) error {
 // reportRetention passes the outcome of retention to the hooks.
 func (w *Worker) reportRetention(o retention.Outcome) {
 	if !o.Retained.At.IsZero() {
+		w.waiting = o.Retained.Waiting
 		w.hooks.Holds(w.cfg.ReplicaID, o.Holds)
 		w.hooks.Retained(w.cfg.ReplicaID, o.Retained)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"tarn/agent/properties"
+	"tarn/zfs"
 )
 
 // TestMarksAreAllListed: an engine that is told which user properties matter must be
@@ -20,7 +21,7 @@ func TestMarksAreAllListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	others := []string{properties.Mark, Exclude, MarkFenced}
+	others := []string{properties.Mark, Exclude, MarkFenced, zfs.PropSystemdIgnore}
 	found := len(others)
 	for _, name := range others {
 		if !slices.Contains(Marks(), name) {

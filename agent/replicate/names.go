@@ -53,7 +53,11 @@ const (
 	// markFrom is its former full name, and markWas its former state, encoded by was.String.
 	markFrom = "tarn:managed-from"
 	markWas  = "tarn:managed-was"
-	tarnMark = "tarn:" // prefix of every mark
+	// markEarlier is the createtxg of its newest snapshot at that time, if those up to it have to stay.
+	markEarlier = "tarn:earlier"
+	// markIgnoreWas is its own former value of zfs.PropSystemdIgnore, or "none".
+	markIgnoreWas = "tarn:ignore-was"
+	tarnMark      = "tarn:" // prefix of every mark
 	// releasedPrefix precedes the replica's ID in markReplica once the former properties are restored.
 	releasedPrefix = "released."
 )
@@ -61,7 +65,7 @@ const (
 // Marks returns the names of the user properties that this package reads.
 func Marks() []string {
 	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot,
-		markReceived, markPlace, markTree, Exclude, MarkFenced, properties.Mark}
+		markReceived, markPlace, markTree, Exclude, MarkFenced, properties.Mark, markEarlier, markIgnoreWas, zfs.PropSystemdIgnore}
 }
 
 // Values of tarn:role.

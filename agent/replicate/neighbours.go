@@ -127,6 +127,10 @@ func (w *Worker) followSource() {
 		w.resync.servedBy(seen.GUID)
 	}
 	w.s.props.hear(seen.Properties)
+	if seen.RollCall != w.rollCall { // the answer is a pull, after the snapshots have been listed anew
+		w.rollCall, w.answers = seen.RollCall, true
+		w.Look()
+	}
 	if seen.GUID != w.s.news {
 		w.s.news = seen.GUID
 		if f := w.failures[doPullStaging]; f != nil && isExpected(f.err) {

@@ -35,7 +35,7 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	job, done := w.job(a, target), w.pull.done
 	go func() {
 		r := w.transfer(ctx, job)
-		r.staging = staging
+		r.staging, r.offered = staging, job.req.Unfit.GUID != 0
 		done <- r
 	}()
 	return nil
@@ -56,7 +56,7 @@ type pullJob struct {
 func (w *Worker) job(a action, target string) pullJob {
 	p := &w.s.props
 	job := pullJob{req: w.request(a), target: target, raw: w.s.a.GetEncrypted()}
-	job.req.Flags = cmp.Or(w.s.lighter, job.req.Flags)
+	job.req.Flags, job.req.Unfit.GUID = cmp.Or(w.s.lighter, job.req.Flags), w.unfit
 	if a.kind == doPullStaging {
 		job.askProperties, job.setProperties = true, !w.s.bareStream
 	} else {
@@ -96,6 +96,9 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	if r.properties, r.err = w.beforePull(ctx, job, &receive); r.err != nil {
 		return r
 	}
+	if job.req.Unfit.GUID != 0 {
+		job.req.Unfit.Room = w.room(ctx, job)
+	}
 	p, err := w.cfg.Source.Pull(ctx, job.req)
 	if err != nil {
 		r.err = err
@@ -119,6 +122,20 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	r.step.ToName = unusedAmong(job.known, p.Step.ToName)
 	receive.Target, receive.Expect, receive.Properties[markFlags] = job.target+"@"+r.step.ToName, p.Step.To, p.Step.Flags
 	return w.receive(ctx, job, r, p, receive)
+}
+
+// room returns the bytes that the target could receive after its partial receive was discarded. A figure that
+// cannot be read counts as 0, for which nothing is skipped.
+func (w *Worker) room(ctx context.Context, job pullJob) int64 {
+	d, err := w.cfg.Engine.Dataset(ctx, job.target)
+	if errors.Is(err, zfs.ErrNotExist) {
+		d, _ = w.cfg.Engine.Dataset(ctx, path.Dir(job.target))
+	}
+	if job.req.Token == "" {
+		return d.Available
+	}
+	partial, _ := w.cfg.Engine.DecodeToken(ctx, job.req.Token)
+	return d.Available + partial.Bytes
 }
 
 // beforePull fills in receive before the stream is requested, so that the source's zfs send does not

@@ -24,6 +24,7 @@ func (w *Worker) handlePull(r pullResult) {
 		w.pullFailed(r)
 		return
 	}
+	w.noteArrival(r)
 	delete(w.failures, doPull)
 	delete(w.failures, doPullStaging)
 	w.s.confirmed, w.s.flags, w.s.otherFlags, w.s.lighter = true, r.step.Flags, "", ""
@@ -43,6 +44,36 @@ func (w *Worker) handlePull(r pullResult) {
 		if !w.compare {
 			w.resync.compared = w.resync.wanted
 		}
+	}
+}
+
+// noteArrival notes the states that a successful pull has skipped. It has the dataset measured again when that
+// may have grown by an eighth.
+func (w *Worker) noteArrival(r pullResult) {
+	if w.unfit = 0; r.step.Skipped != nil {
+		w.early.add(r.step.Skipped.Oldest, r.step.Skipped.Newest).Skipped += int32(r.step.Skipped.Count)
+		w.log.Warn("states were skipped, since only a newer one fits", "count", r.step.Skipped.Count, "received", r.step.ToName)
+	}
+	if w.unmeasured += r.bytes; w.s.f.ds != nil && w.unmeasured > max(1<<20, w.s.f.ds.Used/8) && r.step.Behind <= 1 {
+		w.stale = true
+	}
+}
+
+// skipAfter is how long pulls have to fail for lack of space before a state may be skipped. Room may be made
+// meanwhile.
+const skipAfter = 10 * time.Second
+
+// offerToSkip makes every other pull offer to skip a snapshot that has just found no room. So a state is never
+// skipped because of an old failure.
+func (w *Worker) offerToSkip(k kind, r pullResult) {
+	full := func(err error) bool { return errors.Is(err, zfs.ErrNoSpace) || errors.Is(err, zfs.ErrQuota) }
+	switch f := w.failures[k]; {
+	case r.offered && errors.Is(r.err, zfs.ErrTokenInvalid): // the source accepts once the partial receive is discarded
+		f.until = time.Time{}
+	case !r.offered && full(r.err) && r.step.Behind > 1 && time.Since(f.since) >= skipAfter:
+		w.unfit, f.until = r.step.To, time.Time{}
+	default:
+		w.unfit = 0
 	}
 }
 
@@ -103,6 +134,7 @@ func (w *Worker) pullFailed(r pullResult) {
 	if cured && w.failures[k].count == 1 {
 		w.failures[k].until = time.Time{}
 	}
+	w.offerToSkip(k, r)
 }
 
 // prepareRetry updates the state so that the next actions remove the cause of a failed pull. It reports

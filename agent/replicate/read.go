@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -27,6 +28,8 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 		w.seek = w.seek || !w.s.inPlace() || marksOf(*f.ds).replica == l.replica
 		f.astray = w.s.inPlace() && !f.ds.Mounted && len(zfs.MountedAt(f.ds.Name)) > 0
 		f.marks, f.received = marksOf(*f.ds), retention.ParsePeriods(local(*f.ds, markReceived))
+		f.earlier, _ = strconv.ParseUint(local(*f.ds, markEarlier), 10, 64) // 0 without the mark
+		w.unmeasured, w.measured = 0, time.Now()
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil {
 			return f, err
 		}

@@ -22,6 +22,7 @@ func (w *Worker) report() {
 	w.mu.Lock()
 	w.view.report, w.view.head, w.view.flags = r, zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
 	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
+	w.view.earlier, w.view.quota = w.s.f.earlier, w.s.f.ds != nil && w.s.f.ds.Quota > 0
 	w.mu.Unlock()
 	if proto.Equal(r, w.last) {
 		return
@@ -55,6 +56,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && w.s.lease && f.ds.Mounted &&
 		!f.ds.ReadOnly && w.s.exported(false)
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
+	r.History.WaitingStates = int32(w.waiting)
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(n.Creation)
 	}

@@ -57,6 +57,7 @@ func serveRules(s *state) []rule {
 	f := &s.f
 	return []rule{
 		must(s.unclaimed(), do(doClaim)), // the dead-man fences only claimed datasets
+		may(s.hasMountUnit(), do(doDropMountUnit)),
 		must(s.lease && f.ds.ReadOnly, do(doWritable)),
 		// Otherwise clients would write into the directory underneath the mountpoint.
 		must(s.reachable() && !f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
@@ -191,6 +192,7 @@ func followRules(s *state) []rule {
 	differs := len(s.differing()) > 0
 	show := s.readable() && !s.locked() && !differs && !s.unclaimed() && !s.offPath()
 	return []rule{
+		may(s.hasMountUnit(), do(doDropMountUnit)),
 		may(!s.inTree() && (s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0), do(doQuota)),
 		may(s.a.GetWantedDataset() != "" && s.open(), do(doUnmount)),
 		may(s.mustMove(), do(doMove)),

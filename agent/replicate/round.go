@@ -97,6 +97,7 @@ func (w *Worker) loadAssignment() {
 	}
 	w.lapsed = false
 	w.mu.Unlock()
+	w.s.wantPull, w.answers = w.s.wantPull || w.answers, false
 	old := w.s.a
 	if a == nil || a == old {
 		return

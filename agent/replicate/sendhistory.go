@@ -22,6 +22,7 @@ const losingSteps = 3
 // follower is the source's record of one secondary, taken from its pull requests.
 type follower struct {
 	have []zfs.GUID // newest first
+	at   time.Time  // of the request
 	base zfs.GUID   // the newest of them that the source also has
 	// backlog is the number of states that it lacked at its last pull. losing counts the consecutive
 	// pulls in which that number did not shrink.
@@ -41,11 +42,15 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 		return nil
 	}
 	peer, before, base := w.assigned.GetPeers()[i], w.followers[receiver], newestOf(have, versions)
-	now := follower{have: have, base: base.GUID}
+	now := follower{have: have, at: time.Now(), base: base.GUID}
 	lacking := slices.DeleteFunc(versions.Snapshots(), func(v zfs.Version) bool { return v.CreateTXG <= base.CreateTXG })
 	var past map[zfs.GUID]bool
+	clock := time.Now()
+	if w.cfg.Clocks.Disputed() {
+		clock = retention.NoAge
+	}
 	if len(lacking) > 1 {
-		past = pastOf(peer, versions, lacking, w.hurry)
+		past = pastOf(peer, versions, lacking, clock, w.hurry)
 		now.backlog, now.losing = len(past), before.losing
 	}
 	if moved := before.base != 0 && before.base != now.base; moved {
@@ -55,7 +60,7 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 	}
 	w.followers[receiver] = now
 	if now.losing >= losingSteps {
-		return pastOf(peer, versions, lacking, time.Unix(1, 0))
+		return pastOf(peer, versions, lacking, clock, time.Unix(1, 0))
 	}
 	return past
 }
@@ -72,12 +77,12 @@ func newestOf(guids []zfs.GUID, versions zfs.History) zfs.Version {
 
 // pastOf selects those of the lacking snapshots that peer should receive. For snapshots created at or
 // after sparseFrom it ignores rules that keep every snapshot; the zero time disables that.
-func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, sparseFrom time.Time) map[zfs.GUID]bool {
-	now, past := time.Now(), map[zfs.GUID]bool{}
+func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, now, sparseFrom time.Time) map[zfs.GUID]bool {
+	past := map[zfs.GUID]bool{}
 	all, sparse := retention.Kept(peer.GetKeep(), versions, now, false), retention.Kept(peer.GetKeep(), versions, now, true)
 	for _, v := range lacking {
 		dense := sparseFrom.IsZero() || v.Creation.Before(sparseFrom)
-		fresh := naming.IsForeign(v.Name) && now.Sub(v.Creation) < freshForeign
+		fresh := naming.IsForeign(v.Name) && time.Since(v.Creation) < freshForeign
 		if !v.Creation.Before(peer.GetHistorySince().AsTime()) && (sparse[v.GUID] || dense && (all[v.GUID] || fresh)) {
 			past[v.GUID] = true
 		}
@@ -96,17 +101,27 @@ func (w *Worker) noteAssignment(a *tarnv1.Assignment) {
 	}
 }
 
-// copied returns the snapshots that some secondary had at its last request and that its policy still
-// keeps.
-func (w *Worker) copied() map[zfs.GUID]bool {
+// A copy's report of its snapshots counts if it came at most reportedBefore before the last roll call, which is
+// repeated after rollCallEvery.
+const (
+	reportedBefore = 10 * time.Second
+	rollCallEvery  = 2 * time.Minute
+)
+
+// reported returns, by copy, the snapshots that it has named in a recent pull. The copies of an idle share do not
+// pull, so it asks them to; their answers count at a later call.
+func (w *Worker) reported() map[string][]zfs.GUID {
+	if time.Since(w.called) > rollCallEvery {
+		w.called = time.Now()
+		w.cfg.Board.CallRoll(w.cfg.ReplicaID)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	copied := map[zfs.GUID]bool{}
-	for _, peer := range w.s.a.GetPeers() {
-		kept := retention.Kept(peer.GetKeep(), w.s.f.versions, time.Now(), false)
-		for _, guid := range w.followers[peer.GetReplicaId()].have {
-			copied[guid] = copied[guid] || kept[guid]
+	reported := map[string][]zfs.GUID{}
+	for id, f := range w.followers {
+		if w.called.Sub(f.at) <= reportedBefore {
+			reported[id] = f.have
 		}
 	}
-	return copied
+	return reported
 }

@@ -23,11 +23,18 @@ const (
 // being reported, and untold collects later ones.
 type earlyPruning struct{ told, untold *tarnv1.EarlyPruning }
 
-// Shed destroys snapshots of the given rank early, to free space in the pool, and returns their
-// number. It waits for the worker to finish its current round.
-func (w *Worker) Shed(ctx context.Context, rank retention.Rank) int {
+// Limits implements pools.Shedder.
+func (w *Worker) Limits() (active, quota bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.assigned.GetRole() == tarnv1.Role_ROLE_ACTIVE, w.view.quota
+}
+
+// Shed destroys snapshots of the given rank early, to free space in the pool or within the quota of a dataset,
+// and returns their number. It waits for the worker to finish its current round.
+func (w *Worker) Shed(ctx context.Context, rank retention.Rank, quota string) int {
 	done := make(chan int, 1)
-	_ = w.runBetweenRounds(ctx, func(run context.Context) { done <- w.shed(run, rank) }) // it fails only when ctx ends
+	_ = w.runBetweenRounds(ctx, func(run context.Context) { done <- w.shed(run, rank, quota) }) // it fails only when ctx ends
 	select {
 	case n := <-done:
 		return n
@@ -36,12 +43,12 @@ func (w *Worker) Shed(ctx context.Context, rank retention.Rank) int {
 	}
 }
 
-func (w *Worker) shed(ctx context.Context, rank retention.Rank) int {
+func (w *Worker) shed(ctx context.Context, rank retention.Rank, quota string) int {
 	w.askCatalog()
-	if w.s.a == nil || w.stale || !w.retains() || w.s.following() && rank != retention.RankRecent {
+	if w.s.a == nil || w.stale || !w.retains() || w.s.following() && rank > retention.RankFormer {
 		return 0
 	}
-	short := retention.Shortage{Rank: rank, Copied: w.copied()}
+	short := retention.Shortage{Rank: rank, Reported: w.reported()}
 	gone, err := w.pruner.Sheddable(ctx, w.s.a, w.s.f.versions, short)
 	if err == nil && len(gone) > 0 {
 		if gone, err = nil, w.settle(ctx); err == nil {
@@ -54,35 +61,36 @@ func (w *Worker) shed(ctx context.Context, rank retention.Rank) int {
 		return 0
 	}
 	if len(gone) > 0 {
-		w.early.add(rank, gone)
+		u := w.early.add(gone[0].Creation, gone[len(gone)-1].Creation)
+		counts := [...]*int32{retention.RankRecent: &u.Recent, retention.RankFormer: &u.Former, retention.RankCopied: &u.Copied, retention.RankAwaited: &u.Awaited}
+		*counts[rank], u.QuotaDataset = *counts[rank]+int32(len(gone)), quota
 		w.reportRetention(retention.Outcome{Destroyed: len(gone)})
-		w.log.Warn("the pool is short of space: snapshots were removed early", "count", len(gone), "oldest", gone[0].Name, "newest", gone[len(gone)-1].Name)
+		w.log.Warn("space is short: snapshots were removed early", "quota", quota, "count", len(gone), "oldest", gone[0].Name, "newest", gone[len(gone)-1].Name)
 	}
 	return len(gone)
 }
 
-func (e *earlyPruning) add(rank retention.Rank, gone []zfs.Version) {
+// add extends the untold summary to snapshots from first to last, and returns it.
+func (e *earlyPruning) add(first, last time.Time) *tarnv1.EarlyPruning {
 	if e.untold == nil {
-		e.untold = &tarnv1.EarlyPruning{}
+		e.untold = &tarnv1.EarlyPruning{Oldest: timestamppb.New(first)}
 	}
 	u := e.untold
-	counts := map[retention.Rank]*int32{retention.RankRecent: &u.Recent, retention.RankCopied: &u.Copied, retention.RankAwaited: &u.Awaited}
-	*counts[rank] += int32(len(gone))
-	for _, v := range gone {
-		if u.Oldest == nil || v.Creation.Before(u.GetOldest().AsTime()) {
-			u.Oldest = timestamppb.New(v.Creation)
-		}
-		if v.Creation.After(u.GetNewest().AsTime()) {
-			u.Newest = timestamppb.New(v.Creation)
-		}
+	if first.Before(u.GetOldest().AsTime()) {
+		u.Oldest = timestamppb.New(first)
 	}
+	if last.After(u.GetNewest().AsTime()) {
+		u.Newest = timestamppb.New(last)
+	}
+	return u
 }
 
-// current returns the summary to report now, or nil. The first loss of copied or awaited states is
+// current returns the summary to report now, or nil. The first loss of copied, awaited or skipped states is
 // reported after ten seconds, without waiting for tellEvery.
 func (e *earlyPruning) current(now time.Time) *tarnv1.EarlyPruning {
 	age := now.Sub(e.told.GetAt().AsTime())
-	worse := e.told.GetCopied() == 0 && e.untold.GetCopied() > 0 || e.told.GetAwaited() == 0 && e.untold.GetAwaited() > 0
+	worse := e.told.GetCopied() == 0 && e.untold.GetCopied() > 0 || e.told.GetAwaited() == 0 && e.untold.GetAwaited() > 0 ||
+		e.told.GetSkipped() == 0 && e.untold.GetSkipped() > 0
 	if e.untold != nil && (age >= tellEvery || worse && age >= 10*time.Second) {
 		e.told, e.untold, age = e.untold, nil, 0
 		e.told.At = timestamppb.New(now)
@@ -110,6 +118,6 @@ func (w *Worker) historyAdvice() string {
 	if w.s.a.GetKeep() == nil || w.s.f.ds == nil || w.s.f.ds.SnapshotsUsed == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; its history takes %d MiB, and is not given up while it may be the only good state: check the share, then keep less with `tarn replica set %s --keep POLICY`",
+	return fmt.Sprintf("; its history takes %d MiB, and is not given up while it may be the only good state: check the share, then keep less with `tarn replica set %s --keep POLICY --now`",
 		(w.s.f.ds.SnapshotsUsed+1<<20-1)>>20, w.cfg.ReplicaID)
 }

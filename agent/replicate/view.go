@@ -23,6 +23,8 @@ type view struct {
 	follow    *stream.Following
 	pull      *stream.Pull
 	received  retention.Periods
+	earlier   uint64 // see markEarlier
+	quota     bool   // the dataset has one
 	lastState zfs.GUID
 	flags     string // of the streams by which the dataset was received
 	own       bool   // the dataset exists, and has the replica's marks

@@ -62,6 +62,8 @@ type Config struct {
 	Publish func(*tarnv1.ReplicaReport)
 	// Survey is the listing of the pool that all its replicas share; optional.
 	Survey *retention.Survey
+	// Clocks says whether the host's clock is disputed; optional.
+	Clocks *retention.Clocks
 	// Keys provides the key files of encrypted shares. It is nil if this host has no key directory.
 	Keys Keys
 	// Damage returns an error if the pool has found unreadable data in a dataset; optional.
@@ -184,6 +186,18 @@ type Worker struct {
 	// renewals counts the snapshots that were requested to replicate a changed key.
 	renewals uint64
 	early    earlyPruning
+	// waiting counts the states that only a former policy keeps.
+	waiting int
+	// called is when the copies were last asked to report their snapshots.
+	called time.Time
+	// rollCall is the source's last such request, and answers is true until a pull for it is due.
+	rollCall uint64
+	answers  bool
+	// unfit is a snapshot for which the dataset had no room, and which the next pull offers to skip.
+	unfit zfs.GUID
+	// unmeasured counts the bytes received since the dataset was read, and measured is when that was.
+	unmeasured int64
+	measured   time.Time
 }
 
 // running is a pull in the background.
@@ -208,6 +222,8 @@ type pullResult struct {
 	properties *stream.Properties
 	askedAgain time.Time // when the request for them began, if that was after begun
 	source     string
+	// offered is true if the request offered to skip a snapshot.
+	offered bool
 }
 
 // pruned describes the last successful run of retention.
@@ -239,7 +255,7 @@ func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
-		NoHolds: w.l.place != "", Hold: w.cfg.Hold,
+		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Clocks: w.cfg.Clocks, Earlier: w.earlier,
 	})
 }
 
@@ -248,6 +264,13 @@ func (w *Worker) received() retention.Periods {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.view.received
+}
+
+// earlier returns the last transaction group before the dataset's adoption, as of the last report.
+func (w *Worker) earlier() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.view.earlier
 }
 
 // Dataset returns the name of the replica's dataset, which may not exist.
@@ -343,12 +366,20 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 	return r
 }
 
-// Preview returns the result that retention would have now under the policy keep. It changes nothing.
-func (w *Worker) Preview(ctx context.Context, keep *tarnv1.KeepPolicy) (*tarnv1.RetentionPreview, error) {
+// Preview returns the result that retention would have now under the policy of q. It changes nothing.
+func (w *Worker) Preview(ctx context.Context, q *tarnv1.RetentionQuestion) (*tarnv1.RetentionPreview, error) {
+	return w.pruner.Preview(ctx, w.newestAssignment(), q)
+}
+
+// CountSnapshots is a short Preview from a listing of the pool.
+func (w *Worker) CountSnapshots(q *tarnv1.RetentionQuestion, seen retention.Listing) (total, going int) {
+	return w.pruner.Count(w.newestAssignment(), q, seen)
+}
+
+func (w *Worker) newestAssignment() *tarnv1.Assignment {
 	w.mu.Lock()
-	a := w.assigned
-	w.mu.Unlock()
-	return w.pruner.Preview(ctx, a, keep)
+	defer w.mu.Unlock()
+	return w.assigned
 }
 
 // backingOff reports whether an action must not be retried yet. An action that failed in the current

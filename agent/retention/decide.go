@@ -37,6 +37,8 @@ type input struct {
 	// policy keeps further snapshots according to their age at the time now.
 	policy policy
 	now    time.Time
+	// earlier is the last transaction group before an adoption whose snapshots have to stay; 0 for none.
+	earlier uint64
 	// hold is nil except on an off-site host.
 	hold *Hold
 	// awaited names a peer for each snapshot that its policy keeps and that it has not received.
@@ -107,6 +109,8 @@ const (
 	whyDivergent = tarnv1.RetentionReason_RETENTION_REASON_DIVERGENT
 	whyStuck     = tarnv1.RetentionReason_RETENTION_REASON_STUCK
 	whyAwaited   = tarnv1.RetentionReason_RETENTION_REASON_AWAITED
+	whyFormer    = tarnv1.RetentionReason_RETENTION_REASON_FORMER_POLICY
+	whyEarlier   = tarnv1.RetentionReason_RETENTION_REASON_EARLIER
 	whyHoldTime  = tarnv1.RetentionReason_RETENTION_REASON_HOLD_TIME
 )
 
@@ -128,10 +132,11 @@ func (in input) decide() (v verdict) {
 		}
 	}
 	aged, recent, held := in.policy.grid(snaps, in.now), in.recents(snaps), in.hold.first(snaps)
+	waiting := in.policy.waiting(snaps, in.now)
 	for i, s := range snaps {
 		n := need{newest: i == len(snaps)-1, recent: recent[s.GUID], base: in.protected[s.GUID] && !marked[s.GUID] || in.bookmarked[s.GUID]}
 		n.rule, n.aged = aged[s.GUID]
-		n.awaitedBy, n.holdTime = in.awaited[s.GUID], i >= held
+		n.awaitedBy, n.formerRule, n.holdTime = in.awaited[s.GUID], waiting[s.GUID], i >= held
 		in.judge(s, n, &v)
 	}
 	return v
@@ -154,7 +159,7 @@ func (in input) recents(snaps []zfs.Version) map[zfs.GUID]bool {
 type need struct {
 	newest, recent, base, aged, holdTime bool
 	rule                                 int // index of the policy rule that keeps it, if aged is set
-	awaitedBy                            string
+	awaitedBy, formerRule                string
 }
 
 // judge decides about one snapshot and adds the result to v.
@@ -170,9 +175,9 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 		j.reasons = append(j.reasons, reason{whyClone, c})
 	}
 	if why, ok := in.stuck[s.GUID]; ok && len(j.reasons) == 0 {
-		j.reasons = append(j.reasons, reason{whyStuck, why})
+		j.reasons = append(j.reasons, refusalReason(why))
 	}
-	history := n.aged || n.holdTime || n.awaitedBy != ""
+	history := n.aged || n.holdTime || n.awaitedBy != "" || n.formerRule != ""
 	pinned := len(held) > 0 || len(in.clones[s.Name]) > 0 || in.stuck[s.GUID] != ""
 	switch {
 	case theirs || pinned || len(away) > 0 && (n.recent || history || in.fixed[s.GUID]):
@@ -194,8 +199,18 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 	v.judged = append(v.judged, j)
 }
 
+// refusalReason returns the reason for the error with which the storage refused to destroy a snapshot. ZFS
+// names the clones that the pool's listing does not have, one on each line.
+func refusalReason(text string) reason {
+	if _, clones, ok := strings.Cut(text, "to destroy the following datasets:"); ok {
+		return reason{whyClone, strings.ReplaceAll(strings.TrimSpace(clones), "\n", ", ")}
+	}
+	return reason{whyStuck, text}
+}
+
 // ownerReasons returns the reason if retention does not manage a snapshot: it belongs to a user, a
-// divergent copy or another tool. It returns nil for a snapshot that retention may remove.
+// divergent copy or another tool, or is older than the adoption. It returns nil for a snapshot that
+// retention may remove.
 func (in input) ownerReasons(s zfs.Version) []reason {
 	switch {
 	case in.users[s.GUID] || strings.HasPrefix(s.Name, naming.UserPrefix):
@@ -204,6 +219,8 @@ func (in input) ownerReasons(s zfs.Version) []reason {
 		return []reason{{kind: whyDivergent}}
 	case !in.policy.removable(s):
 		return []reason{{kind: whyForeign}}
+	case s.CreateTXG <= in.earlier && in.earlier > 0:
+		return []reason{{kind: whyEarlier}}
 	}
 	return nil
 }
@@ -219,6 +236,9 @@ func (in input) needReasons(s zfs.Version, n need) []reason {
 	}
 	if n.aged {
 		list = append(list, reason{whyPolicy, in.policy.ruleText(n.rule)})
+	}
+	if n.formerRule != "" && !n.aged {
+		list = append(list, reason{whyFormer, n.formerRule})
 	}
 	if n.holdTime && !n.aged {
 		list = append(list, reason{kind: whyHoldTime})

@@ -33,9 +33,17 @@ func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 			ageing = append(ageing, s)
 		}
 	}
+	if dated, changed := Redated(ageing, now); changed { // a snapshot stays by either of its possible times
+		p.keepLasts(dated, now, kept)
+	}
 	p.keepFirsts(ageing, now, kept)
-	// Thin tarn's snapshots and those of other tools separately, because another tool may destroy its
-	// snapshots.
+	p.keepLasts(ageing, now, kept)
+	return kept
+}
+
+// keepLasts adds to kept the state at each boundary. It thins tarn's snapshots and those of other tools
+// separately, because another tool may destroy its snapshots.
+func (p policy) keepLasts(ageing []zfs.Version, now time.Time, kept map[zfs.GUID]int) {
 	next := map[bool]time.Time{}
 	for _, s := range slices.Backward(ageing) {
 		foreign := naming.IsForeign(s.Name)
@@ -44,7 +52,6 @@ func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 		}
 		next[foreign] = s.Creation
 	}
-	return kept
 }
 
 // keeps reports whether the rule keeps a snapshot taken at from, whose successor was taken at until
@@ -105,17 +112,22 @@ func floor(a, b int64) int64 {
 	return q
 }
 
-// Kept returns the snapshots that a policy would keep on a copy which had received all of versions.
-// With sparse, rules that keep every snapshot are left out.
+// Kept returns the snapshots that a policy, with its former ones, would keep on a copy which had received all
+// of versions. With sparse, rules that keep every snapshot are left out.
 func Kept(keep *tarnv1.KeepPolicy, versions zfs.History, now time.Time, sparse bool) map[zfs.GUID]bool {
-	p := policyOf(keep)
-	p.received = Always
-	p.rules = slices.DeleteFunc(p.rules, func(r keepRule) bool { return sparse && r.every <= 0 })
-	kept := map[zfs.GUID]bool{}
-	for guid := range p.grid(versions, now) {
-		kept[guid] = true
+	p, kept := policyOf(keep, now, Always), map[zfs.GUID]bool{}
+	for _, part := range append(p.former, p) {
+		part.rules = slices.DeleteFunc(part.rules, func(r keepRule) bool { return sparse && r.every <= 0 })
+		for guid := range part.grid(versions, now) {
+			kept[guid] = true
+		}
 	}
 	return kept
+}
+
+// Expiring counts the snapshots that a policy would remove from a dataset that is adopted now.
+func Expiring(keep *tarnv1.KeepPolicy, versions zfs.History, now time.Time) int {
+	return len(input{versions: versions, policy: policyOf(keep, now, nil), now: now}.decide().destroy)
 }
 
 // awaited returns the snapshots that some peer's policy keeps but that peer has not received, each

@@ -19,6 +19,8 @@ type policy struct {
 	// received identifies the snapshots that tarn received from another replica. The policy manages
 	// those too.
 	received Periods
+	// former has a policy for each replaced rule whose grace period has not ended.
+	former []policy
 }
 
 // keepRule keeps the share's state at each multiple of every, up to the age upTo.
@@ -27,12 +29,33 @@ type keepRule struct {
 	every time.Duration // 0 keeps every snapshot
 }
 
-func policyOf(m *tarnv1.KeepPolicy) policy {
-	p := policy{claims: m.GetClaims()}
+// policyOf returns the policy that m stands for at the time now.
+func policyOf(m *tarnv1.KeepPolicy, now time.Time, received Periods) policy {
+	p := policy{claims: m.GetClaims(), received: received}
+	if !now.Before(m.GetLaterClaimsAt().AsTime()) {
+		p.claims = slices.Concat(p.claims, m.GetLaterClaims())
+	}
 	for _, r := range m.GetRules() {
-		p.rules = append(p.rules, keepRule{upTo: r.GetUpTo().AsDuration(), every: r.GetEvery().AsDuration()})
+		rule := keepRule{upTo: r.GetUpTo().AsDuration(), every: r.GetEvery().AsDuration()}
+		switch {
+		case r.GetUntil() == nil:
+			p.rules = append(p.rules, rule)
+		case now.Before(r.GetUntil().AsTime()):
+			p.former = append(p.former, policy{rules: []keepRule{rule}, claims: p.claims, received: received})
+		}
 	}
 	return p
+}
+
+// waiting returns the snapshots that the former policies keep, each with the text of a rule.
+func (p policy) waiting(snaps []zfs.Version, now time.Time) map[zfs.GUID]string {
+	rules := map[zfs.GUID]string{}
+	for _, former := range p.former {
+		for guid := range former.grid(snaps, now) {
+			rules[guid] = former.ruleText(0)
+		}
+	}
+	return rules
 }
 
 // horizon returns the age beyond which the policy keeps nothing, or 0 if it has no rules.

@@ -187,7 +187,7 @@ func TestShortageSparesTheOnlyCopyOfAState(t *testing.T) {
 	var order []string
 	for _, rank := range []Rank{RankRecent, RankCopied, RankAwaited} {
 		for gone := []zfs.Version{{}}; len(gone) > 0; order = append(order, names(gone)...) {
-			gone = Shortage{rank, copied}.shed(judged)
+			gone = Shortage{Rank: rank}.shed(judged, copied)
 			judged = slices.DeleteFunc(judged, func(j judgement) bool { return slices.Contains(gone, j.of) })
 		}
 	}
@@ -410,7 +410,8 @@ func TestCalendarDoubtsLeaps(t *testing.T) {
 		{"believed after an hour", 0, 501 * time.Hour, 6 * time.Hour, 501 * time.Hour},
 		{"backwards at once", 0, 7 * time.Hour, 7 * time.Hour, 7 * time.Hour},
 		{"a snapshot of the future", 9000 * time.Hour, 8 * time.Hour, 8 * time.Hour, 8 * time.Hour},
-		{"one a little ahead", 10 * time.Hour, 9 * time.Hour, 9 * time.Hour, 10 * time.Hour},
+		{"one a little ahead", 10 * time.Hour, 9 * time.Hour, 9 * time.Hour, 9 * time.Hour},
+		{"a leap that the next snapshot shares", 9000 * time.Hour, 9000 * time.Hour, 10 * time.Hour, 10 * time.Hour},
 	} {
 		if got := cal.now(day.Add(c.newest), day.Add(c.wall), c.mono); !got.Equal(day.Add(c.want)) {
 			t.Errorf("%s: %v, want %v", c.name, got.Sub(day), c.want)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/catalog"
@@ -21,8 +22,8 @@ type Reclaimer interface {
 	Reclaimable(ctx context.Context, dataset string, names ...string) (int64, error)
 }
 
-// Preview returns the result of a dry run of retention under the policy keep. It changes nothing.
-func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1.KeepPolicy) (*tarnv1.RetentionPreview, error) {
+// Preview returns the result of a dry run of retention under the policy of q. It changes nothing.
+func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, q *tarnv1.RetentionQuestion) (*tarnv1.RetentionPreview, error) {
 	p.mu.Lock()
 	last := p.last
 	p.mu.Unlock()
@@ -38,7 +39,7 @@ func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1
 	if err != nil {
 		return nil, err
 	}
-	in := p.inputFromAssignment(a, versions, Listing{clones: clonesAmong(below)}.clonesOf(p.cfg.Dataset), policyOf(keep))
+	in := p.inputFromQuestion(a, q, versions, Listing{clones: clonesAmong(below)}.clonesOf(p.cfg.Dataset))
 	in.unknown, in.stuck = last.unknown, last.stuck
 	in.tags, in.late = p.byName(versions, held)
 	out := in.preview()
@@ -47,6 +48,27 @@ func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1
 	}
 	out.FreedBytes = p.reclaimable(ctx, in.decide().destroy)
 	return out, nil
+}
+
+// inputFromQuestion is inputFromAssignment under the policy of q. A policy that is tried will outlast any doubt
+// about the clock, so the wall clock counts for it.
+func (p *Pruner) inputFromQuestion(a *tarnv1.Assignment, q *tarnv1.RetentionQuestion, versions zfs.History, clones map[string][]string) input {
+	a, now := proto.CloneOf(a), p.now(versions)
+	if a.Keep = q.GetKeep(); q.GetTried() {
+		a.KeepsEarlier, a.KeepsEarlierUntil, now = false, nil, time.Now()
+	}
+	return p.inputFromAssignment(a, versions, clones, now)
+}
+
+// Count returns the number of the dataset's snapshots in a listing of its pool, and how many of them would go.
+// Unless q is a trial, the assigned policy counts. It makes no call to the storage, so that it serves for all
+// members of a group.
+func (p *Pruner) Count(a *tarnv1.Assignment, q *tarnv1.RetentionQuestion, seen Listing) (total, going int) {
+	if !q.GetTried() {
+		q = &tarnv1.RetentionQuestion{Keep: a.GetKeep()}
+	}
+	v := p.inputFromQuestion(a, q, seen.Versions[p.cfg.Dataset], seen.clonesOf(p.cfg.Dataset)).decide()
+	return len(v.judged), len(v.destroy)
 }
 
 // reclaimable returns the bytes that destroying list would free, or -1 if the storage cannot predict
@@ -96,8 +118,9 @@ func (in input) preview() *tarnv1.RetentionPreview {
 // maxDetail is the length in bytes to which a detail is cut, so that the control plane accepts it.
 const maxDetail = 250
 
+// shorten returns s as one line of about maxDetail bytes at most.
 func shorten(s string) string {
-	if len(s) <= maxDetail {
+	if s = strings.Join(strings.Fields(s), " "); len(s) <= maxDetail {
 		return s
 	}
 	return strings.ToValidUTF8(s[:maxDetail], "") + "..."
@@ -120,6 +143,8 @@ type Retained struct {
 	// Overdue counts the expired snapshots that stay because they are held or cloned, or because the
 	// storage refused to destroy them.
 	Overdue int
+	// Waiting counts the states that only a former policy keeps.
+	Waiting int
 }
 
 // retained sums up a run for metrics.
@@ -132,6 +157,9 @@ func retained(in input, v verdict, at time.Time) Retained {
 		aged := len(j.reasons) > 0 && j.reasons[0].kind == whyPolicy
 		if j.overdue {
 			r.Overdue++
+		}
+		if len(j.reasons) > 0 && j.reasons[0].kind == whyFormer {
+			r.Waiting++
 		}
 		taken := j.of.Creation
 		if horizon := in.now.Add(-r.Keep); aged && taken.Before(horizon) {

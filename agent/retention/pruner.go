@@ -67,6 +67,11 @@ type Config struct {
 	// Received returns the periods in which the dataset followed another replica. It is called from
 	// any goroutine. Nil: none.
 	Received func() Periods
+	// Earlier returns the last transaction group before the dataset's adoption, or 0. It is called from any
+	// goroutine. Optional.
+	Earlier func() uint64
+	// Clocks is shared by the host's replicas. Optional.
+	Clocks *Clocks
 	// Evict ends clients' use of the named snapshots, so that they can be destroyed. Optional.
 	Evict func(ctx context.Context, names []string)
 	// Recent is how many of the newest replication snapshots are always kept. 0 means 16.
@@ -241,20 +246,22 @@ func (p *Pruner) clones(ctx context.Context, now time.Time) (map[string][]string
 }
 
 // inputFromAssignment builds the part of the input that needs no call to the storage.
-func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, rules policy) input {
+func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, now time.Time) input {
+	var received Periods
 	if p.cfg.Received != nil {
-		rules.received = p.cfg.Received()
+		received = p.cfg.Received()
 	}
 	in := input{
 		versions: versions, self: p.cfg.Replica, protected: p.protect(Protected(a)), fixed: fixed(a), users: users(a),
 		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: p.cfg.Recent * Leisure(a, len(versions)),
-		policy: rules, now: p.now(versions.Newest().Creation), clones: clones,
+		policy: policyOf(a.GetKeep(), now, received), now: now, clones: clones, awaited: awaited(a.GetPeers(), versions, now),
+	}
+	if p.cfg.Earlier != nil && (a.GetKeepsEarlier() || now.Before(a.GetKeepsEarlierUntil().AsTime())) {
+		in.earlier = p.cfg.Earlier()
 	}
 	if p.cfg.Hold != nil {
 		in.hold = new(p.cfg.Hold())
-		in.now = in.hold.Now
 	}
-	in.awaited = awaited(a.GetPeers(), versions, in.now)
 	for _, peer := range a.GetPeers() {
 		in.peers = append(in.peers, peer.GetReplicaId())
 	}
@@ -262,6 +269,17 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 		in.bookmarked = bookmarked(versions, in.peers, versions.Newest().Creation.Add(-p.cfg.Away))
 	}
 	return in
+}
+
+// History returns the snapshots that stay when the dataset is given back: those that the policy keeps, and
+// those from before the adoption.
+func (p *Pruner) History(a *tarnv1.Assignment, versions zfs.History) map[zfs.GUID]bool {
+	in := p.inputFromAssignment(a, versions, nil, p.now(versions))
+	kept := Kept(a.GetKeep(), versions, in.now, false)
+	for _, v := range versions {
+		kept[v.GUID] = kept[v.GUID] || v.CreateTXG <= in.earlier
+	}
+	return kept
 }
 
 // bookmarked returns the snapshots, taken after since, on which a peer has a bookmark. A peer can continue
@@ -287,17 +305,24 @@ func Leisure(a *tarnv1.Assignment, versions int) int {
 }
 
 // now returns the time against which snapshot ages are measured.
-func (p *Pruner) now(newest time.Time) time.Time {
-	now := time.Now()
+func (p *Pruner) now(versions zfs.History) time.Time {
+	wall := p.cfg.Clocks.now()
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.calendar.now(newest, now.Round(0), now.Sub(p.born))
+	trusted := p.calendar.now(witness(versions, wall), wall, time.Since(p.born))
+	p.mu.Unlock()
+	switch {
+	case p.cfg.Clocks.Disputed() || p.cfg.Clocks.unchecked():
+		return NoAge
+	case p.cfg.Hold != nil:
+		return p.cfg.Hold().Now
+	}
+	return trusted
 }
 
 // gather builds the complete input of a decision, including holds, unknown replicas and earlier
 // failures.
 func (p *Pruner) gather(ctx context.Context, a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, now time.Time) (input, error) {
-	in := p.inputFromAssignment(a, versions, clones, policyOf(a.GetKeep()))
+	in := p.inputFromAssignment(a, versions, clones, p.now(versions))
 	var err error
 	if in.tags, in.late, err = p.tags(ctx, versions); err != nil {
 		return in, err

@@ -9,14 +9,16 @@ import (
 	"tarn/zfs"
 )
 
-// Rank classifies snapshots by how much is lost if they are destroyed early because the pool is short
-// of space.
+// Rank classifies snapshots by how much is lost if they are destroyed early because a pool or a quota is
+// short of space.
 type Rank int
 
-// Ranks, in the order in which snapshots are destroyed. A secondary sheds only RankRecent.
+// Ranks, in the order in which snapshots are destroyed. A secondary sheds only the first two.
 const (
 	// RankRecent snapshots stay only because they are among the newest.
 	RankRecent Rank = iota
+	// RankFormer snapshots stay only for the grace period of a replaced policy.
+	RankFormer
 	// RankCopied snapshots are states of the history that a copy has, too.
 	RankCopied
 	// RankAwaited snapshots stay only for a copy that has not received them.
@@ -26,20 +28,36 @@ const (
 // Shortage is a request to free space by destroying snapshots of one rank.
 type Shortage struct {
 	Rank Rank
-	// Copied are the snapshots that a copy has and keeps.
-	Copied map[zfs.GUID]bool
+	// Reported has, by the id of a copy, the snapshots that it has reported in the last minutes.
+	Reported map[string][]zfs.GUID
+}
+
+// copied returns the snapshots that a copy has reported, and that its present policy keeps.
+func (s Shortage) copied(peers []*tarnv1.Peer, versions zfs.History, now time.Time) map[zfs.GUID]bool {
+	copied := map[zfs.GUID]bool{}
+	for _, peer := range peers {
+		kept := policyOf(peer.GetKeep(), now, Always).grid(versions, now)
+		for _, guid := range s.Reported[peer.GetReplicaId()] {
+			if _, keeps := kept[guid]; keeps {
+				copied[guid] = true
+			}
+		}
+	}
+	return copied
 }
 
 // shed picks the snapshots to destroy next: all of RankRecent, or the oldest quarter of another rank.
 // It never picks a snapshot that the replica's own policy keeps and no copy has.
-func (s Shortage) shed(judged []judgement) (list []zfs.Version) {
+func (s Shortage) shed(judged []judgement, copied map[zfs.GUID]bool) (list []zfs.Version) {
 	for _, j := range judged {
 		dispensable := []tarnv1.RetentionReason{whyRecent}
 		switch {
-		case s.Rank == RankCopied && s.Copied[j.of.GUID]:
-			dispensable = append(dispensable, whyPolicy, whyAwaited)
+		case s.Rank == RankFormer:
+			dispensable = append(dispensable, whyFormer)
+		case s.Rank == RankCopied && copied[j.of.GUID]:
+			dispensable = append(dispensable, whyFormer, whyPolicy, whyAwaited)
 		case s.Rank == RankAwaited:
-			dispensable = append(dispensable, whyAwaited)
+			dispensable = append(dispensable, whyFormer, whyAwaited)
 		}
 		if len(j.reasons) > 0 && !slices.ContainsFunc(j.reasons, func(r reason) bool { return !slices.Contains(dispensable, r.kind) }) {
 			list = append(list, j.of)
@@ -62,7 +80,7 @@ func (p *Pruner) Sheddable(ctx context.Context, a *tarnv1.Assignment, versions z
 	if err != nil {
 		return nil, err
 	}
-	return s.shed(in.decide().judged), nil
+	return s.shed(in.decide().judged, s.copied(a.GetPeers(), versions, now)), nil
 }
 
 // Shed destroys snapshots that would be kept if the pool had room, and returns them. versions must be

@@ -36,6 +36,7 @@ type Head struct {
 	Resynced map[string]uint64
 
 	properties uint64 // Properties.Serial; set by the Board
+	rollCall   uint64 // set by the Board
 }
 
 // Board publishes the Head of each source replica on this host. Receivers wait for changes to it by
@@ -74,6 +75,9 @@ func (b *Board) Publish(heads ...Head) {
 	for _, h := range heads {
 		h.Peers, h.properties = slices.Clone(h.Peers), b.properties[h.Replica].Serial
 		old, ok := b.entries[h.Replica]
+		if ok {
+			h.rollCall = old.head.rollCall
+		}
 		if ok && sameHead(old.head, h) {
 			old.head = h
 			continue
@@ -86,6 +90,17 @@ func (b *Board) Publish(heads ...Head) {
 		wake = true
 	}
 	if wake {
+		b.wakeLocked()
+	}
+}
+
+// CallRoll asks the receivers of a replica to pull, and so to say which snapshots they have.
+func (b *Board) CallRoll(replicaID string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if p := b.entries[replicaID]; p != nil {
+		b.generation++
+		p.head.rollCall, p.generation = b.boot+b.generation, b.generation
 		b.wakeLocked()
 	}
 }
@@ -217,7 +232,7 @@ func (b *Board) stepBytes(replica string, base, to zfs.GUID) int64 {
 func (h Head) wire(now time.Time) wireHead {
 	w := wireHead{
 		Share: h.Share, Replica: h.Replica, Epoch: h.Epoch, GUID: h.GUID, Created: h.Created, Age: -1, Dirty: h.Dirty, Resynced: h.Resynced,
-		Properties: h.properties,
+		Properties: h.properties, RollCall: h.rollCall,
 	}
 	switch {
 	case h.Frozen:

@@ -154,6 +154,7 @@ type Request struct {
 	// unknown. Can are the flags that the receiver's engine supports.
 	Flags string
 	Can   zfs.StreamFlags
+	Unfit Unfit
 }
 
 func (r Request) body() pullBody {
@@ -163,7 +164,7 @@ func (r Request) body() pullBody {
 	}
 	return pullBody{
 		Share: r.Share, Source: r.Source.GetReplicaId(), Replica: r.Replica, Epoch: r.Epoch,
-		Have: have, Token: r.Token, Want: r.Want, Flags: r.Flags, Can: r.Can.String(),
+		Have: have, Token: r.Token, Want: r.Want, Flags: r.Flags, Can: r.Can.String(), unfit: r.Unfit,
 	}
 }
 
@@ -217,6 +218,10 @@ func (c *Client) post(ctx context.Context, via *http.Client, src *tarnv1.Source,
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set(headerResync, "1")
 	r.Header.Set(headerProperties, "1")
+	r.Header.Set(headerRollCall, "1")
+	if pull, ok := body.(pullBody); ok && pull.unfit.GUID != 0 {
+		r.Header.Set(headerUnfit, string(encode(pull.unfit)))
+	}
 	if err := c.refuse(src.GetHostId()); err != nil {
 		return nil, err
 	}

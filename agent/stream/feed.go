@@ -30,6 +30,8 @@ type Seen struct {
 	Resynced map[string]uint64
 	// Properties is the serial of the share's properties; 0 unknown.
 	Properties uint64
+	// RollCall changes when the source wants to know which snapshots its receivers have.
+	RollCall uint64
 }
 
 // FeedConfig configures a Feed. Both fields are required.
@@ -224,7 +226,7 @@ func (f *Feed) dispatch(host string, a headsAnswer, begun, now time.Time) {
 }
 
 // take records an answer whose ages are relative to the time at. It returns the replicas that have a
-// new snapshot, changed properties, or a newly served resync.
+// new snapshot, changed properties, a roll call, or a newly served resync.
 func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 	listed := make(map[string]bool, len(a.Heads))
 	for _, w := range a.Heads {
@@ -253,7 +255,7 @@ func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 
 // update records one head and reports whether its followers must be notified.
 func (h *hostFeed) update(w wireHead, at time.Time) bool {
-	s, old := &Seen{Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced, Properties: w.Properties}, h.heads[w.Replica]
+	s, old := &Seen{Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced, Properties: w.Properties, RollCall: w.RollCall}, h.heads[w.Replica]
 	if w.Age >= 0 {
 		s.AsOf = at.Add(-time.Duration(w.Age))
 	}
@@ -264,5 +266,5 @@ func (h *hostFeed) update(w wireHead, at time.Time) bool {
 	if s.AsOf.Before(old.AsOf) {
 		s.AsOf = old.AsOf // AsOf never moves backwards for the same snapshot
 	}
-	return !maps.Equal(old.Resynced, s.Resynced) || old.Properties != s.Properties
+	return !maps.Equal(old.Resynced, s.Resynced) || old.Properties != s.Properties || old.RollCall != s.RollCall
 }

@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -24,6 +25,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, err)
 		return
 	}
+	_ = json.Unmarshal([]byte(r.Header.Get(headerUnfit)), &req.unfit) // without a valid offer nothing is skipped
 	g, err := s.grant(r, req)
 	if err != nil {
 		s.fail(w, err)
@@ -138,7 +140,13 @@ func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, re
 	if g.Past != nil && req.Want == 0 {
 		past = g.Past(req.Replica, req.Have, versions)
 	}
+	var skipped *Skipped
+	if req.unfit.GUID != 0 && len(past) > 0 {
+		skipped = s.skipUnfit(ctx, g, versions, req, past)
+	}
 	switch {
+	case req.Token != "" && skipped != nil:
+		return plan{}, fmt.Errorf("the interrupted stream does not fit, and a newer state does: %w", zfs.ErrTokenInvalid)
 	case req.Token != "":
 		info, err := s.cfg.Engine.DecodeToken(ctx, req.Token)
 		if err != nil {
@@ -151,7 +159,9 @@ func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, re
 	case req.Want != 0:
 		return chooseExact(versions, req.Want)
 	}
-	return choose(versions, req.Have, past)
+	p, err := choose(versions, req.Have, past)
+	p.step.Skipped = skipped
+	return p, err
 }
 
 func (s *Server) send(w http.ResponseWriter, r *http.Request, req pullBody, p plan, src zfs.Stream) {

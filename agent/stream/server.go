@@ -169,6 +169,9 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 		if !knowsProperties {
 			a.Heads[i].Properties = 0
 		}
+		if r.Header.Get(headerRollCall) == "" {
+			a.Heads[i].RollCall = 0
+		}
 	}
 	a.Held = int64(time.Since(begun))
 	w.Header().Set("Content-Type", "application/json")

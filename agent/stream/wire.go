@@ -34,6 +34,10 @@ const (
 	headerResync = "Tarn-Resync"
 	// headerProperties announces the same for wireHead.Properties.
 	headerProperties = "Tarn-Properties"
+	// headerRollCall announces the same for wireHead.RollCall.
+	headerRollCall = "Tarn-Roll-Call"
+	// headerUnfit carries an Unfit in a pull. Older sources reject unknown fields in the body.
+	headerUnfit = "Tarn-Unfit"
 	// headerLastWrite carries a LastWrite in a response that reports forked histories.
 	headerLastWrite = "Tarn-Last-Write"
 )
@@ -66,6 +70,8 @@ type Step struct {
 	// Flags are the stream's zfs.StreamFlags, which the receiver records for the life of the replica.
 	// They are empty with KindNone.
 	Flags string `json:"flags,omitempty"`
+	// Skipped is set only in answer to an Unfit.
+	Skipped *Skipped `json:"skipped,omitempty"`
 }
 
 // UpToDate reports that there is nothing to send.
@@ -87,6 +93,8 @@ type pullBody struct {
 	// the receiver supports.
 	Flags string `json:"flags,omitempty"`
 	Can   string `json:"can,omitempty"`
+
+	unfit Unfit // from headerUnfit
 }
 
 func decodePull(r io.Reader) (pullBody, error) {
@@ -163,6 +171,8 @@ type wireHead struct {
 	Resynced map[string]uint64 `json:"resynced,omitempty"`
 	// Properties is Properties.Serial. It is sent only to clients that set headerProperties.
 	Properties uint64 `json:"properties,omitempty"`
+	// RollCall changes with each Board.CallRoll. It is sent only to clients that set headerRollCall.
+	RollCall uint64 `json:"roll_call,omitempty"`
 }
 
 func decodeHeadsAnswer(r io.Reader) (headsAnswer, error) {

@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
@@ -21,6 +22,7 @@ type agentService struct {
 	*core
 	revocations revocations
 	connections connections
+	spread      clockSpread
 }
 
 // Register implements tarnv1connect.AgentServiceHandler. It writes to the log only if the registration
@@ -150,7 +152,10 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	req.Replicas = slices.DeleteFunc(req.GetReplicas(), func(r *tarnv1.ReplicaReport) bool { return onOtherHost(v, r.GetReplicaId(), req.GetHostId()) })
 	full := s.Soft.Report(req, time.Now())
 	out := &tarnv1.ReportResponse{WantFull: full, Inquiries: s.Soft.Inquiries(req.GetHostId())}
-	out.Revocations = s.revocations.listIfChanged(v, req.GetRevocationsDigest())
+	out.Revocations, out.SentAt = s.revocations.listIfChanged(v, req.GetRevocationsDigest()), timestamppb.Now()
+	if req.GetFull() {
+		out.PeerClockDiffers = s.peerClockDiffers(v, req.GetHostId())
+	}
 	if gate.From(ctx).Grant == gate.Offsite { // it gets neither gossip keys nor the addresses of clients
 		return out, nil
 	}

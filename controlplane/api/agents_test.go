@@ -573,7 +573,7 @@ func TestStatusNamesAHostWithoutNFSServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	status, err := s.Operator().Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})
-	if err != nil || !strings.Contains(strings.Join(status.GetProblems(), "\n"), "host one has no NFS server") {
+	if err != nil || !strings.Contains(strings.Join(status.GetProblems(), "\n"), "host one cannot export shares: it has no NFS server") {
 		t.Errorf("%v, %v", status.GetProblems(), err)
 	}
 }

@@ -53,6 +53,8 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return append(people, "agent", "offsite", "control", "nobody")
 	case name == "Renew":
 		return append(people, "agent", "offsite", "control")
+	case name == "Leave":
+		return []string{"agent"}
 	case service == "AgentService":
 		return []string{"agent", "offsite"}
 	case name == "ReadBackup":

@@ -79,7 +79,7 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 
 func (c *core) askStates(ctx context.Context, v *raftfsm.View, r *replicaStates, at *timestamppb.Timestamp, wait *durationpb.Duration) {
 	answer, err := c.inquire(ctx, v, r.GetHostId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_History{
-		History: &tarnv1.HistoryQuestion{ReplicaId: r.GetId(), At: at},
+		History: &tarnv1.HistoryQuestion{ReplicaId: r.GetId(), At: at, Now: timestamppb.Now()},
 	}}, wait)
 	switch r.answer = proto.CloneOf(answer.GetHistory()); {
 	case r.answer != nil:
@@ -195,8 +195,13 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 	}
 	for _, r := range activeFirst(v, share) {
 		h := &tarnv1.ReplicaHistory{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Keep: extraspec.KeepText(share, r)}
+		for _, former := range r.GetFormerKeeps() {
+			if time.Now().Before(former.GetUntil().AsTime()) && (former.GetKeptEarlier() || extraspec.Shorter(former.GetKeep(), h.GetKeep())) {
+				h.FormerKeeps = append(h.FormerKeeps, former)
+			}
+		}
 		if c.checkLeading() == nil {
-			h.Extent = c.Soft.Observation(r.GetId(), time.Now()).GetHistory()
+			h.Extent = c.extent(v, share, r)
 		}
 		if who.IsOperator() {
 			h.Host = r.GetHost()
@@ -204,4 +209,16 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 		all = append(all, h)
 	}
 	return all
+}
+
+// extent returns the extent of a replica's history. For a group, the states that wait include the members'.
+func (c *core) extent(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.HistoryExtent {
+	e := proto.CloneOf(c.Soft.Observation(r.GetId(), time.Now()).GetHistory())
+	if e == nil || len(r.GetFormerKeeps()) == 0 {
+		return e
+	}
+	for _, m := range v.MembersOf(share) {
+		e.WaitingStates += c.Soft.Observation(v.Beside(m, r).GetId(), time.Now()).GetHistory().GetWaitingStates()
+	}
+	return e
 }

@@ -30,7 +30,7 @@ func (s *shares) ManageShare(ctx context.Context, req *tarnv1.ManageShareRequest
 func asCreateRequest(req *tarnv1.ManageShareRequest) *tarnv1.CreateShareRequest {
 	return &tarnv1.CreateShareRequest{
 		Id: req.GetId(), Name: req.GetName(), Description: req.GetDescription(), SizeGib: req.GetSizeGib(),
-		ShareType: req.GetShareType(), Metadata: req.GetMetadata(), IsPublic: req.GetIsPublic(),
+		ShareType: req.GetShareType(), Metadata: req.GetMetadata(), IsPublic: req.GetIsPublic(), ExtraSpecs: req.GetExtraSpecs(),
 	}
 }
 
@@ -50,11 +50,15 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 	if err != nil {
 		return nil, nil, err
 	}
+	ofType, _, _ := newShare(who, &tarnv1.CreateShareRequest{}, kind) // the next call reports its errors
+	if refusal := raftfsm.NotForMirror(ofType, "share_type", "manage"); refusal != nil {
+		return nil, nil, refusal
+	}
 	share, specs, err := newShare(who, create, kind)
 	if err != nil {
 		return nil, nil, err
 	}
-	if refusal := raftfsm.NotForMirror(share, "share_type", "manage"); refusal != nil {
+	if refusal := raftfsm.NotForMirror(share, "extra_specs", "manage"); refusal != nil {
 		return nil, nil, refusal
 	}
 	if specs.DriverHandlesShareServers {
@@ -66,7 +70,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 		}
 	}
 	share.InPlace, share.Path, share.Tree = req.GetInPlace(), req.GetPath(), req.GetTree()
-	replica := &tarnv1.Replica{Id: newID(), ManagedFrom: req.GetDataset()}
+	replica := &tarnv1.Replica{Id: newID(), ManagedFrom: req.GetDataset(), KeepsEarlier: !req.GetPruneEarlier()}
 	if req.GetTree().GetContainer() {
 		share.InPlace, share.Path, share.SizeGib, replica.ManagedFrom, replica.Container = false, "", 1, "", req.GetDataset()
 	}

@@ -27,9 +27,10 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	if err != nil {
 		return nil, err
 	}
+	share := cmd.GetCreateShare().GetShare()
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
-		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(),
+		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(), Keep: extraspec.Keep(share, nil),
 	}, req.GetMaxWait())
 	found := out.GetFinding()
 	if found != nil && req.GetOwnPaths() && found.GetPath() == found.GetMountpoint() {
@@ -38,6 +39,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	q := &tarnv1.ManageQuestion{
 		Dataset: cmp.Or(req.GetNewCopy(), req.GetNamedCopy()), Create: req.GetNewCopy() != "", Secondary: true,
 		Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: found.GetInPlace(), Path: found.GetPath(),
+		Keep: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
 	}
 	if m.GetTree() != nil {
 		q.Tree = &tarnv1.Tree{Container: found.GetContainer()}

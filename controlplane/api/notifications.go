@@ -121,6 +121,6 @@ func (t *tally) checkReceivers() {
 			kind: tarnv1.ProblemKind_PROBLEM_KIND_RECEIVER_FAILING, since: r.GetFailingSince(), command: "tarn notify test " + r.GetName(),
 			about: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_RECEIVER, Id: r.GetId(), Name: r.GetName()},
 		}
-		t.addProblem(f, "notifications do not reach receiver %s: %s; `%s` tries again", r.GetName(), r.GetError(), f.command)
+		t.addProblem(f, "notifications do not reach receiver %s: %s. Run `%s` when that is repaired.", r.GetName(), ended(r.GetError()), f.command)
 	}
 }

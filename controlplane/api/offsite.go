@@ -138,6 +138,6 @@ func (t *tally) checkHeldOrders(h *tarnv1.Host) {
 	all := slices.DeleteFunc(t.heldOrders(t.view, h), func(o *tarnv1.HeldOrder) bool { return o.GetKind() == tarnv1.HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT })
 	if len(all) > 0 {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, about: aboutHost(h), command: "tarn runbook held order"},
-			"off-site host %s holds back orders to destroy data: %s; `tarn offsite list` there has all of them", h.GetName(), display.HeldOrders(all))
+			"off-site host %s holds back orders to destroy data: %s. Run `tarn offsite list` there to see all of them.", h.GetName(), display.HeldOrders(all))
 	}
 }

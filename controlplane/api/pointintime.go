@@ -115,7 +115,7 @@ func planSnapshotOfState(asked *tarnv1.Snapshot, find finder) error {
 
 // planRevert returns the command that reverts a share to a past state, which its active replica must
 // have. find yields the states at the requested time, and whole the complete history.
-func planRevert(req *tarnv1.RevertShareRequest, find, whole finder) (*raftv1.RevertShare, error) {
+func planRevert(v *raftfsm.View, req *tarnv1.RevertShareRequest, find, whole finder) (*raftv1.RevertShare, error) {
 	h, state, err := find.state()
 	if err != nil {
 		return nil, err
@@ -131,10 +131,32 @@ func planRevert(req *tarnv1.RevertShareRequest, find, whole finder) (*raftv1.Rev
 		return nil, gate.Refused("at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
 			stamp(state.GetTakenAt()), state.GetReplicaIds()[0], readAdvice(h.share, state))
 	}
-	if len(state.GetReplicaIds()) < len(h.replicas) {
+	if err = checkNoLaterSnapshot(v, req.GetId(), whole, state); err == nil && len(state.GetReplicaIds()) < len(h.replicas) {
 		err = checkCopiesKeepHistory(whole, state)
 	}
 	return &raftv1.RevertShare{Id: req.GetId(), Guid: state.GetGuid(), TakenAt: state.GetTakenAt(), ExpectedEpoch: fencing.GetEpoch()}, err
+}
+
+// checkNoLaterSnapshot refuses a revert past a user's snapshot that was taken while a clock was behind. The state
+// machine refuses the others, by their times.
+func checkNoLaterSnapshot(v *raftfsm.View, shareID string, whole finder, target *tarnv1.HistoryState) error {
+	for snap := range v.SnapshotsOfShare(shareID) {
+		if snap.GetDeleting() || !snap.GetTakenAt().AsTime().Before(target.GetTakenAt().AsTime()) {
+			continue
+		}
+		h, err := whole()
+		if err != nil {
+			return err
+		}
+		position := func(guid uint64) int {
+			return slices.IndexFunc(h.replicas[0].answer.GetStates(), func(s *tarnv1.HistoryState) bool { return s.GetGuid() == guid })
+		}
+		if position(snap.GetGuid()) > position(target.GetGuid()) {
+			return gate.Refused("at", "snapshot %s is later than that state, despite its date, and a revert would lose it; delete it first, or %s",
+				cmp.Or(snap.GetName(), snap.GetId()), readAdvice(h.share, target))
+		}
+	}
+	return nil
 }
 
 // checkCopiesKeepHistory refuses a revert that would remove older states from a copy's history. A copy

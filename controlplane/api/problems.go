@@ -96,9 +96,6 @@ func quotedName(s *tarnv1.Share) string {
 	return strings.ReplaceAll(strconv.Quote(s.GetName()), "`", `\x60`)
 }
 
-// nameAndID returns a share's name and id for use in a sentence.
-func nameAndID(s *tarnv1.Share) string { return quotedName(s) + " (" + s.GetId() + ")" }
-
 // enumWord returns the name of an enum value in lower case and without its prefix.
 func enumWord(e interface{ String() string }, prefix string) string {
 	return strings.ToLower(strings.TrimPrefix(e.String(), prefix))

@@ -81,7 +81,7 @@ func (t *tally) checkQuorum() {
 	t.out.ThirdVote = t.Quorum.ThirdVote(t.view)
 	if other := t.out.GetNode().GetOther(); other.GetSaidOffAt() != nil && t.out.GetNode().GetWaitsFor() == "" {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(other.GetId(), other.GetName()), since: other.GetSaidOffAt(), command: "tarn setup --invite --lost " + other.GetName()}
-		t.addProblem(f, "this server goes on without %s, which joins by itself when it is back. If it is lost for good, `%s` adds another", other.GetName(), f.command)
+		t.addProblem(f, "this server goes on without %s: it was said to be off, and joins by itself when it is back. If it is lost for good, run `%s`.", other.GetName(), f.command)
 	}
 }
 
@@ -95,6 +95,6 @@ func (t *tally) checkLeader() {
 	case waits != "":
 		t.addProblem(f, "%s", waits)
 	case t.out.GetLeaderId() == "":
-		t.addProblem(f, "no control-plane node leads: see `%s`", f.command)
+		t.addProblem(f, "no control-plane node leads: fewer than a majority of them reach each other. Start the missing nodes, or see `%s`.", f.command)
 	}
 }

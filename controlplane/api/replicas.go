@@ -57,6 +57,8 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		return nil, nil, err
 	}
 	verb := &raftv1.CreateReplica{Replica: requestedReplica(req), SnapshotInstanceIds: instanceIDs(v, share.GetId()), Replaces: req.GetReplaces()}
+	// The copies of a group's members adopt the datasets that they find.
+	verb.Replica.KeepsEarlier = (req.GetFromDataset() != "" || share.GetTree() != nil) && !req.GetPruneEarlier()
 	if share.GetTree().GetContainer() {
 		verb.Replica.Container, verb.Replica.Dataset, verb.Replica.ManagedFrom = cmp.Or(req.GetDataset(), req.GetFromDataset()), "", ""
 	}
@@ -289,7 +291,7 @@ func (s *replicas) UnsetReplicaMetadata(ctx context.Context, req *tarnv1.UnsetMe
 // SetReplicaKeep implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) SetReplicaKeep(ctx context.Context, req *tarnv1.SetReplicaKeepRequest) (*tarnv1.Replica, error) {
 	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{
-		SetReplicaKeep: &raftv1.SetReplicaKeep{Id: req.GetId(), Keep: req.GetKeep()},
+		SetReplicaKeep: &raftv1.SetReplicaKeep{Id: req.GetId(), Keep: req.GetKeep(), Now: req.GetNow()},
 	}})
 }
 

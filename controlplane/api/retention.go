@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -67,18 +68,27 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	if err != nil {
 		return nil, err
 	}
-	replicas := v.ReplicasOfShare(share.GetId())
+	ownPolicy := func(r *tarnv1.Replica) bool { return req.GetOfShare() && r.GetKeep() != "" }
+	replicas := slices.DeleteFunc(v.ReplicasOfShare(share.GetId()), ownPolicy)
 	out := &tarnv1.ShareRetention{
 		ShareId: share.GetId(), Keep: extraspec.KeepText(share, nil), Replicas: make([]*tarnv1.ReplicaRetention, len(replicas)),
+	}
+	if v.CommandVersion() >= raftfsm.Version9 {
+		out.Grace = durationpb.New(extraspec.KeepGrace)
 	}
 	var group errgroup.Group
 	for i, r := range replicas {
 		group.Go(func() error {
-			keep := tried
+			q := &tarnv1.RetentionQuestion{ReplicaId: r.GetId(), Keep: tried, Tried: req.Keep != nil}
 			if req.Keep == nil {
-				keep = extraspec.Keep(share, r)
+				q.Keep = extraspec.Keep(share, r)
 			}
-			out.Replicas[i] = s.previewRetention(ctx, v, r, keep, req.GetMaxWait())
+			for _, m := range v.MembersOf(share) {
+				if beside := v.Beside(m, r); raftfsm.HasData(beside) && !ownPolicy(beside) {
+					q.MemberReplicaIds = append(q.MemberReplicaIds, beside.GetId())
+				}
+			}
+			out.Replicas[i] = s.previewRetention(ctx, v, r, q, req.GetMaxWait())
 			if !who.IsOperator() {
 				redactRetention(out.Replicas[i])
 			}
@@ -88,14 +98,12 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	return out, group.Wait()
 }
 
-// previewRetention asks the host of one replica for a dry run of retention under keep.
-func (s *shares) previewRetention(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, keep *tarnv1.KeepPolicy, wait *durationpb.Duration) *tarnv1.ReplicaRetention {
+// previewRetention asks the host of one replica for a dry run of retention.
+func (s *shares) previewRetention(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, q *tarnv1.RetentionQuestion, wait *durationpb.Duration) *tarnv1.ReplicaRetention {
 	out := &tarnv1.ReplicaRetention{
 		ReplicaId: r.GetId(), Host: r.GetHost(), AvailabilityZone: r.GetAvailabilityZone(), ReplicaState: r.GetReplicaState(), Keep: r.GetKeep(),
 	}
-	answer, err := s.inquire(ctx, v, r.GetHostId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Retention{
-		Retention: &tarnv1.RetentionQuestion{ReplicaId: r.GetId(), Keep: keep},
-	}}, wait)
+	answer, err := s.inquire(ctx, v, r.GetHostId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Retention{Retention: q}}, wait)
 	if err != nil {
 		out.Error = err.Error()
 		return out
@@ -104,6 +112,8 @@ func (s *shares) previewRetention(ctx context.Context, v *raftfsm.View, r *tarnv
 	out.Preview = proto.CloneOf(answer.GetRetention())
 	if out.Preview == nil {
 		out.Error = "the host does not know this question; upgrade its agent"
+	} else if missing := len(q.GetMemberReplicaIds()) - int(out.Preview.GetMembers()); missing > 0 {
+		out.Error = fmt.Sprintf("the host has not counted the snapshots of %d of the group's members", missing)
 	}
 	return out
 }
@@ -116,7 +126,7 @@ func redactRetention(r *tarnv1.ReplicaRetention) {
 	}
 	for _, s := range r.GetPreview().GetSnapshots() {
 		for _, c := range s.GetCauses() {
-			if c.GetReason() != tarnv1.RetentionReason_RETENTION_REASON_POLICY {
+			if c.GetReason() != tarnv1.RetentionReason_RETENTION_REASON_POLICY && c.GetReason() != tarnv1.RetentionReason_RETENTION_REASON_FORMER_POLICY {
 				c.Detail = ""
 			}
 		}

@@ -279,7 +279,7 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
 		_, err := who.Share(v, req.GetId())
 		if err == nil && req.GetAt() != nil {
-			verb, err = planRevert(req, past, whole)
+			verb, err = planRevert(v, req, past, whole)
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))

@@ -117,7 +117,7 @@ func planSpecs(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.SetShareSpecsRe
 	if req.GetFollowType() {
 		p.listKeptKeys(specs, kind.GetExtraSpecs(), own)
 	}
-	p.verb = &raftv1.SetShareSpecs{Id: share.GetId(), ExpectedRevision: cmp.Or(req.GetRevision(), share.GetRevision()), Promise: &tarnv1.Share{}}
+	p.verb = &raftv1.SetShareSpecs{Id: share.GetId(), ExpectedRevision: cmp.Or(req.GetRevision(), share.GetRevision()), Promise: &tarnv1.Share{}, Now: req.GetNow()}
 	var next *tarnv1.Share
 	if next, p.err = p.preview(v, share, specs, own); p.err != nil {
 		p.report.Obstacles = violationsOf(p.err)

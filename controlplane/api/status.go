@@ -38,6 +38,7 @@ func (c *core) newTally(v *raftfsm.View, who gate.Caller) *tally {
 		AppliedIndex: v.Index(), AnsweredBy: c.NodeID, Version: c.Version,
 	}
 	t := &tally{core: c, view: v, out: out, who: who, now: time.Now(), leads: c.checkLeading() == nil, serving: c.serving(v, who), unserved: unserved{}, told: map[groupProblem]bool{}}
+	t.names = sync.OnceValue(t.shareNames)
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return c.Soft.Snapshot(t.now, c.Leases) })
 	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share) error { return reconcile.Shortfalls(v, t.heard()) })
 	return t
@@ -71,13 +72,16 @@ type tally struct {
 	leads bool
 	// serving computes whether a share is served.
 	serving func(*tarnv1.Share) *tarnv1.Serving
-	// heard returns a snapshot of all reports, and shortfall a function that says why a share cannot
-	// get more replicas. Both cost time in proportion to the cluster, so they are computed on first
-	// use.
+	// heard returns a snapshot of all reports, shortfall a function that says why a share cannot get more
+	// replicas, and names the result of shareNames. They cost time in proportion to the cluster, so they are
+	// computed on first use.
 	heard     func() *observe.Snapshot
 	shortfall func() func(*tarnv1.Share) error
+	names     func() map[string]int
 	problems  problem.List
 	unserved  unserved
+	// divergent is the newest divergent copy so far.
+	divergent *tarnv1.DivergentCopy
 	// group is that of the share that is being checked, and told has the groups' problems so far.
 	group string
 	told  map[groupProblem]bool

@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -24,7 +25,7 @@ func (t *tally) checkMachines() {
 	}
 	for _, who := range t.Behind() {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE, about: t.aboutCluster(), command: "tarn runbook upgrade"},
-			"%s: until it is upgraded or removed the cluster stays at command version %d", who, t.out.CommandVersion)
+			"the cluster stays at command version %d: %s. Upgrade or remove that node.", t.out.CommandVersion, who)
 	}
 	t.checkPolicy()
 	for h := range t.view.Hosts() {
@@ -46,7 +47,7 @@ func (t *tally) checkNodes() {
 		if n.GetLastContact() != nil {
 			f.since = timestampOrNil(t.now.Add(-n.GetLastContact().AsDuration()))
 		}
-		t.addProblem(f, "control-plane node %s at %s is not heard of: start it, or let another take its place: `%s`", n.GetId(), n.GetAddress(), f.command)
+		t.addProblem(f, "control-plane node %s does not answer: the leader cannot reach it at %s. Start it, or run `%s` and add another.", n.GetId(), n.GetAddress(), f.command)
 	}
 }
 
@@ -57,11 +58,11 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 	}
 	if h.GetCapabilities()["nfs_server"] == "false" {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_NFS_SERVER, about: about, command: "systemctl enable --now nfs-server"},
-			"host %s has no NFS server running: install nfs-kernel-server there, then `systemctl enable --now nfs-server`", name)
+			"host %s cannot export shares: it has no NFS server running. Install nfs-kernel-server there, and run `systemctl enable --now nfs-server`.", name)
 	}
 	for _, held := range h.GetHeldSettings() {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SETTING_HELD, about: about, command: "tarn host show " + name},
-			"host %s goes on with %s %q: its configuration says %q; first %s", name, held.GetKey(), held.GetInForce(), held.GetConfigured(), held.GetFirst())
+			"host %s goes on with %s %q: its configuration says %q, which cannot take effect yet. First %s.", name, held.GetKey(), held.GetInForce(), held.GetConfigured(), held.GetFirst())
 	}
 	t.checkHeldOrders(h)
 	seen, heard := t.Soft.Host(h.GetId())
@@ -74,13 +75,13 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 		if heard {
 			f.since = timestampOrNil(seen.At)
 		}
-		t.addProblem(f, "host %s is down: start its agent; if it is lost for good, `tarn host replace %[1]s --by HOST` or `tarn host drain %[1]s` makes its replicas elsewhere", name)
+		t.addProblem(f, "host %s is down: its agent has stopped reporting. Start the agent. If the host is lost for good, run `tarn host replace %[1]s --by HOST` or `tarn host drain %[1]s`.", name)
 		return
 	}
 	t.out.HostsUp++
 	if since := t.unreachableAt(h); since != nil {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE, about: about, since: since, command: "tarn host show " + name},
-			"host %s does not answer at %s: look at its agent and its network", name, h.GetGossipAddress())
+			"host %s does not answer: the leader cannot reach it at %s. Check its agent and its network.", name, h.GetGossipAddress())
 	}
 	if heard {
 		t.checkHostReport(h, seen)
@@ -98,26 +99,27 @@ func (t *tally) checkHostReport(h *tarnv1.Host, seen *observe.HostSeen) {
 	}
 	if seen.FenceTrouble != "" {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_FENCE_DEGRADED, "tarn runbook fence-class"),
-			"the fence of host %s is weaker than configured: %s; see `tarn runbook fence-class`", name, seen.FenceTrouble)
+			"the fence of host %s is weaker than configured: %s. See `tarn runbook fence-class`.", name, ended(seen.FenceTrouble))
 	}
 	if off := seen.At.Sub(seen.SentAt.AsTime()).Abs(); seen.SentAt != nil && off > time.Minute {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_CLOCKS_DIFFER, "timedatectl set-ntp true"),
-			"the clocks of host %s and the leader differ by %s: `timedatectl set-ntp true` on both", name, off.Round(time.Second))
+			"the clocks of host %s and the leader differ by %s: %s. Run `timedatectl set-ntp true` on both.", name, display.ShortDuration(off.Round(time.Second)), t.clockEffect(h, off))
 	}
 	if end := seen.CertificateEnds; end != nil && end.AsTime().Sub(t.now) < 24*time.Hour {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS, "tarn doctor"),
-			"the certificate of host %s ends at %s: `tarn doctor` there says what to do", name, end.AsTime().Format(time.RFC3339))
+			"the certificate of host %s ends at %s: it has not been renewed. Run `tarn doctor` there.", name, end.AsTime().Format(time.RFC3339))
 	}
 	if _, present := t.Soft.OtherLife(h.GetId(), t.now); present {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_TWO_LIVES, "tarn runbook two lives of one host"),
-			"a copy of the running host %s runs beside it: see `tarn runbook two lives of one host`", name)
+			"host %s runs twice: a copy of the running machine was started beside it. See `tarn runbook two lives of one host`.", name)
 	}
 	if text := seen.Gossip.GetError(); text != "" {
-		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_GOSSIP_KEY_FAILED, "tarn operator gossip show"), "host %s cannot take the new gossip key: %s", name, text)
+		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_GOSSIP_KEY_FAILED, "tarn operator gossip show"), "host %s cannot take the new gossip key: %s. See `tarn operator gossip show`.", name, ended(text))
 	}
 	for _, p := range seen.Purges {
 		if p.GetError() != "" {
-			t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_PURGE_FAILED, "tarn replica divergent list --all"), "host %s cannot purge the divergent copy %d: %s", name, p.GetGuid(), p.GetError())
+			t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_PURGE_FAILED, "tarn replica divergent list --all"),
+				"host %s cannot purge the divergent copy %d: %s. The host tries again when the cause is gone.", name, p.GetGuid(), ended(p.GetError()))
 		}
 	}
 }
@@ -131,11 +133,12 @@ func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen
 	free, total := report.GetFreeCapacityGib(), report.GetTotalCapacityGib()
 	if health := report.GetHealth(); health != "" && health != "ONLINE" && !PoolAway(h, health) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, about: about, since: timestampOrNil(seen.LostPools[p.GetName()]), command: "tarn doctor"},
-			"pool %s of host %s is %s: `tarn doctor` there says what to do", p.GetName(), h.GetName(), health)
+			"pool %s of host %s is not healthy: ZFS reports it as %s. Run `tarn doctor` there.", p.GetName(), h.GetName(), health)
 	}
+	t.checkShortages(h, about, report)
 	if _, lost := seen.PoolLost(p.GetName()); !lost && display.NearlyFull(p, free, total) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_NEARLY_FULL, about: about, command: "tarn runbook full pool"},
-			"pool %s of host %s has %.1f of %.1f GiB free: see `tarn runbook full pool`", p.GetName(), h.GetName(), free, total)
+			"pool %s of host %s is nearly full: it has %.1f of %.1f GiB free. See `tarn runbook full pool`.", p.GetName(), h.GetName(), free, total)
 	}
 }
 
@@ -154,23 +157,69 @@ func (t *tally) checkLeftovers() {
 		for _, c := range seen.Orphaned {
 			if r, known := t.view.Replica(c.GetReplicaId()); !known || r.GetHostId() != h.GetId() {
 				t.out.DivergentCopies++
+				t.noteDivergent(c)
 			}
 		}
 	}
 	if n := t.out.GetOrphans(); n > 0 {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS, about: t.aboutCluster(), command: "tarn host orphans list"},
-			"hosts have %d datasets of replicas that are none any more: `tarn host orphans list` shows them, to be adopted or purged", n)
+			"hosts have %s: the cluster no longer knows these replicas. Run `tarn host orphans list`, and adopt or purge each.", display.Plural(int(n), "orphaned dataset"))
 	}
-	if n := t.out.GetDivergentCopies(); n > 0 {
-		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, about: t.aboutCluster(), command: "tarn replica divergent list --all"},
-			"%d divergent copies are kept, and may have writes that no replica has: `tarn replica divergent list --all` shows them, to be looked at and purged", n)
-	}
+	t.checkDivergent()
 	for _, h := range t.refusals(t.view) {
 		t.out.HostsRefused++
 		known, _ := t.view.Host(h.GetId())
 		about := aboutHost(h)
 		about.Name = cmp.Or(h.GetName(), known.GetName())
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED, about: about, command: "tarn runbook TarnHostRefused"},
-			"the agent of host %s (%s) is refused: %s", about.GetName(), h.GetId(), h.GetRefused().GetReason())
+			"the agent of host %s (%s) is refused: %s. See `tarn runbook TarnHostRefused`.", about.GetName(), h.GetId(), ended(h.GetRefused().GetReason()))
+	}
+}
+
+// noteDivergent remembers the newest divergent copy.
+func (t *tally) noteDivergent(c *tarnv1.DivergentCopy) {
+	if t.divergent == nil || c.GetCreatedAt().AsTime().After(t.divergent.GetCreatedAt().AsTime()) {
+		t.divergent = c
+	}
+}
+
+// checkDivergent adds one problem for all divergent copies. It begins anew with each new copy, so that this is
+// announced.
+func (t *tally) checkDivergent() {
+	n := t.out.GetDivergentCopies()
+	if n == 0 {
+		return
+	}
+	origin := "a share or group member that no longer exists"
+	if s, ok := t.view.Share(t.divergent.GetShareId()); ok {
+		origin = t.shareText(s)
+	}
+	fact := "1 divergent copy is kept: it is from %s, and may have writes that no replica has"
+	if n > 1 {
+		fact = fmt.Sprint(n, " divergent copies are kept: the newest is from %s, and they may have writes that no replica has")
+	}
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, about: t.aboutCluster(), since: t.divergent.GetCreatedAt(), command: "tarn replica divergent list --all"}
+	t.addProblem(f, fact+". Run `%s`, save the files that you need, and purge.", origin, f.command)
+}
+
+// clockEffect says what follows from a host's clock, which differs from the leader's by off.
+func (t *tally) clockEffect(h *tarnv1.Host, off time.Duration) string {
+	if off > maxClockGap || off > maxClockGap/2 && t.differingPeer(t.view, h.GetId()) != "" {
+		return "one of them is wrong, so the host removes no snapshots by age"
+	}
+	return "one of them is wrong"
+}
+
+// checkShortages adds a problem for a pool, and for each quota in it, that snapshots keep short of space.
+func (t *tally) checkShortages(h *tarnv1.Host, about *tarnv1.ProblemResource, report *tarnv1.PoolReport) {
+	for _, s := range report.GetShortages() {
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SPACE_SHORT, about: about, command: "tarn runbook full pool"}
+		place, remedy := "pool "+report.GetName(), "Add space"
+		if s.GetDataset() != "" {
+			place, remedy = "the quota of "+display.ShellWord(s.GetDataset()), "Replace the quota by a refquota"
+			f.about = &tarnv1.ProblemResource{Kind: about.GetKind(), Id: about.GetId(), Name: h.GetName() + "#" + s.GetDataset()}
+		}
+		t.addProblem(f, "%s on host %s has only %s free: snapshots take %s, and tarn may not remove them, since no copy has reported them or they are in use. %s, or see `%s`.",
+			place, h.GetName(), display.Bytes(s.GetFreeBytes()), display.Bytes(s.GetSnapshotBytes()), remedy, f.command)
 	}
 }

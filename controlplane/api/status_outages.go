@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/controlplane/reconcile"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -41,16 +43,16 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 	case tarnv1.ServingCause_SERVING_CAUSE_CONSENT:
 		t.out.ConsentsAwaited++
 		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED
-		t.addProblem(f, "share %s is not served%s: %s", nameAndID(s), outageDuration(why), why.GetReason())
+		t.addProblem(f, "%s is not served%s: %s.", t.shareText(s), outageDuration(why), ended(why.GetReason()))
 	case tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT, tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE, tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
 		t.addOutage(owner, s, why)
 		if reason := reconcile.FailoverBlocked(t.Policy, t.view, t.heard(), s); reason != "" {
 			f.kind = tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED
-			t.addProblem(f, "share %s does not fail over by itself: %s", nameAndID(s), reason)
+			t.addProblem(f, "%s does not fail over by itself: %s. See `tarn share show %s`.", t.shareText(s), ended(reason), t.shareRef(s))
 		}
 	default:
 		f.code = t.lastReport(owner).GetError().GetCode()
-		t.addProblem(f, "share %s is not served%s: %s; see `%s`", nameAndID(s), outageDuration(why), why.GetReason(), f.command)
+		t.addProblem(f, "%s is not served%s: %s. See `tarn share show %s`.", t.shareText(s), outageDuration(why), ended(why.GetReason()), t.shareRef(s))
 	}
 }
 
@@ -73,15 +75,28 @@ func (t *tally) checkOutages() {
 	for _, o := range all {
 		advice, command := o.remedy()
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(o.first), since: o.why.GetSince(), command: command}
-		subject := fmt.Sprintf("share %s is", nameAndID(o.first))
+		subject, host := t.shareText(o.first)+" is", "its host"
 		if o.shares > 1 {
-			subject = fmt.Sprintf("%d shares are", o.shares)
+			subject, host = fmt.Sprintf("%d shares are", o.shares), "their host"
 		}
 		if o.shares > 1 && o.host != nil {
 			f.about = aboutHost(o.host)
 		}
-		t.addProblem(f, "%s not served%s: %s; %s", subject, outageDuration(o.why), o.why.GetReason(), advice)
+		t.addProblem(f, "%s not served: %s %s. %s.", subject, strings.TrimSpace(host+" "+o.host.GetName()), o.cause(), advice)
 	}
+}
+
+// cause says what is wrong with the host of an outage.
+func (o *outage) cause() string {
+	switch cause := o.why.GetCause(); {
+	case cause == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
+		return "has been without the pool" + cmp.Or(outageDuration(o.why), " for some time")
+	case cause == tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE:
+		return "has had no lease" + outageDuration(o.why)
+	case raftfsm.MayStand(o.first):
+		return "has not answered" + outageDuration(o.why) + ". If it is only cut off, it serves the clients that reach it"
+	}
+	return "has not answered" + outageDuration(o.why)
 }
 
 // remedy returns the advice and the command that end an outage.
@@ -89,14 +104,14 @@ func (o *outage) remedy() (advice, command string) {
 	command = "tarn host failover " + o.host.GetName()
 	switch {
 	case o.host == nil:
-		return "ask the operator", "tarn share show " + o.first.GetId()
+		return "Ask the operator", "tarn share show " + o.first.GetId()
 	case o.why.GetCause() == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
-		return "repair or import the pool, or `" + command + "` takes over what has other replicas", command
+		return "Repair or import the pool, or run `" + command + "`", command
 	case raftfsm.MayStand(o.first):
 		command = "tarn takeover --" + o.host.GetName() + "-is-off"
-		return "start it, or make sure that it is off and run `" + command + "`", command
+		return "Start it, or make sure that it is off and run `" + command + "`", command
 	}
-	return "start its agent, or `" + command + "` takes over what has other replicas", command
+	return "Start its agent, or run `" + command + "`", command
 }
 
 // outageDuration returns " for DURATION", the time for which a share has not been served, or "" if
@@ -105,7 +120,7 @@ func outageDuration(s *tarnv1.Serving) string {
 	if s.GetSince() == nil {
 		return ""
 	}
-	return " for " + max(0, time.Since(s.GetSince().AsTime())).Round(time.Second).String()
+	return " for " + display.ShortDuration(max(time.Second, time.Since(s.GetSince().AsTime())).Round(time.Second))
 }
 
 // checkSecondConsent adds a problem for a promotion that waits for a second person to agree.
@@ -118,7 +133,7 @@ func (t *tally) checkSecondConsent(s *tarnv1.Share) {
 	t.addProblem(finding{
 		kind: tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED, about: aboutShare(s), since: p.GetSince(),
 		command: reconcile.Repetition(p.GetTargetReplicaId(), p.GetOpId(), p.GetConsent(), p.GetAttestation() != ""),
-	}, "a promotion of share %s waits for %s", nameAndID(s), t.waitingFor(t.view, t.who, s, t.now).Text)
+	}, "a promotion of %s waits for %s.", t.shareText(s), ended(t.waitingFor(t.view, t.who, s, t.now).Text))
 }
 
 // checkLosses adds a problem for unacknowledged data losses of forced promotions.
@@ -126,6 +141,7 @@ func (t *tally) checkLosses(s *tarnv1.Share) {
 	if losses := s.GetLosses(); len(losses) > 0 {
 		t.out.Losses += int32(len(losses))
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, about: aboutShare(s), since: losses[0].GetAt(), command: "tarn share acknowledge-loss " + s.GetId()}
-		t.addProblem(f, "share %s lost writes when it was taken over by force: `tarn share show %s` says which, `%s` that it was seen", nameAndID(s), s.GetId(), f.command)
+		t.addProblem(f, "%s lost writes: it was taken over by force before they were copied. Run `tarn share show %s` to see which, and then `tarn share acknowledge-loss %[2]s`.",
+			t.shareText(s), t.shareRef(s))
 	}
 }

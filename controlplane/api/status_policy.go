@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/controlplane/gate"
@@ -19,10 +20,12 @@ func (t *tally) checkPolicy() {
 	p := t.Policies.Policy()
 	t.out.RulesHash = p.Hash()
 	for _, who := range t.OtherRules() {
-		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn runbook TarnProblem"}, "%s: give all control-plane nodes the same policy.yaml", who)
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn runbook TarnProblem"},
+			"the nodes do not agree on who may do what: %s. Give all control-plane nodes the same policy.yaml.", who)
 	}
 	for _, text := range unknownNames(t.view, p) {
-		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn user list"}, "the policy names %s", text)
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn user list"},
+			"a rule of policy.yaml has no effect: it names %s Correct the name, or remove the rule.", strings.Replace(text+".", "?.", "?", 1))
 	}
 }
 
@@ -68,6 +71,6 @@ func (t *tally) checkTokens() {
 			kind: tarnv1.ProblemKind_PROBLEM_KIND_TOKEN_ENDS, since: timestampOrNil(end.Add(-warning)), command: "tarn user renew " + u.GetId(),
 			about: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_USER, Id: u.GetId(), Name: u.GetName(), ProjectId: u.GetProjectId()},
 		}
-		t.addProblem(f, "the token of user %s ends at %s: `%s` makes a new one", u.GetName(), end.Format(time.RFC3339), f.command)
+		t.addProblem(f, "the token of user %s ends at %s: programs that use it will be refused. Run `%s` to make a new one.", u.GetName(), end.Format(time.RFC3339), f.command)
 	}
 }

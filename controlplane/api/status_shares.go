@@ -2,13 +2,13 @@ package api
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -23,7 +23,8 @@ func (t *tally) checkShare(s *tarnv1.Share) {
 	t.checkLosses(s)
 	if unknown := raftfsm.Undecided(s); len(unknown) > 0 {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, about: aboutShare(s), since: unknown[0].GetFoundAt(), command: "tarn replica unknown list"},
-			"share %s: after the restore a host has newer data of it in %d replicas that the state does not know, and nobody may write: tarn replica unknown list", nameAndID(s), len(unknown))
+			"%s takes no writes: hosts have %s of it with data that are newer than the restored backup. Run `tarn replica unknown list`, and decide about each.",
+			t.shareText(s), display.Plural(len(unknown), "replica"))
 	}
 	if p := s.GetFencing().GetPreparing(); s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING || p != nil && !p.GetCancelled() {
 		t.out.PromotionsRunning++
@@ -32,61 +33,28 @@ func (t *tally) checkShare(s *tarnv1.Share) {
 }
 
 func (t *tally) checkShareStatus(s *tarnv1.Share) {
-	var text string
-	switch status := t.view.ShareStatus(s); status {
-	case tarnv1.Status_STATUS_AVAILABLE:
+	status := t.view.ShareStatus(s)
+	if status == tarnv1.Status_STATUS_AVAILABLE {
 		t.out.SharesAvailable++
 		return
+	}
+	text, next := "", "tarn share show "+t.shareRef(s)
+	switch status {
 	case tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_ERROR_DELETING:
-		text = "is in error"
+		text = "is in error: its host could not create, serve or delete it"
 	case tarnv1.Status_STATUS_MANAGE_ERROR:
-		text = "cannot be managed as it is; its replica's error says why"
+		text = "cannot be managed: its host has found an obstacle"
 	case tarnv1.Status_STATUS_UNMANAGE_ERROR:
-		text = "cannot be unmanaged as it is; its replica's error says why"
+		text = "cannot be unmanaged: its host has found an obstacle"
 	case tarnv1.Status_STATUS_EXTENDING_ERROR, tarnv1.Status_STATUS_SHRINKING_ERROR, tarnv1.Status_STATUS_SHRINKING_POSSIBLE_DATA_LOSS_ERROR, tarnv1.Status_STATUS_REVERTING_ERROR:
-		text = "is " + enumWord(status, "STATUS_") + ": `tarn message list --resource " + s.GetId() + "` says why"
+		text, next = "is "+enumWord(status, "STATUS_")+": its last change has failed", "tarn message list --resource "+s.GetId()
 	default:
 		return
 	}
 	t.out.SharesError++
 	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
 	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, about: aboutShare(s), since: owner.GetError().GetSince(), command: "tarn share show " + s.GetId()},
-		"share %s %s", nameAndID(s), text)
-}
-
-// checkCopies adds a problem if a share has fewer complete copies than its extra specs require.
-func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
-	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
-	if s.GetIsSoftDeleted() || isBeingRemoved(owner) {
-		return
-	}
-	copies := slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return r.GetId() == owner.GetId() || isBeingRemoved(r) })
-	complete := slices.ContainsFunc(copies, func(r *tarnv1.Replica) bool { return r.GetLaunchedAt() != nil })
-	if raftfsm.Mirrored(s) {
-		complete = len(raftfsm.InSlots(s, raftfsm.SlotComplete)) > 1
-	}
-	if !complete {
-		t.out.SharesWithoutCopy++
-	}
-	wanted, f := raftfsm.WantedReplicas(s), finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s)}
-	switch {
-	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1:
-	case (len(replicas) < wanted || slices.ContainsFunc(replicas, raftfsm.IsOffsite)) && wanted > 0 && t.shortfall()(s) != nil:
-		f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, "tarn runbook share without a copy"
-		t.addProblem(f, "share %s has %d of the %d replicas that tarn:replicas asks for: %v", nameAndID(s), len(replicas), wanted, t.shortfall()(s))
-	case len(copies) == 0 && raftfsm.Mirrored(s):
-		f.command = "tarn replica create " + s.GetId() + " --wait"
-		t.addProblem(f, "share %s is unprotected, with a single replica: `%s` makes two more", nameAndID(s), f.command)
-	case len(copies) == 0:
-		f.command = "tarn replica create " + s.GetId() + " --wait"
-		t.addProblem(f, "share %s has no copy, so nothing can take it over: `%s` makes one", nameAndID(s), f.command)
-	case !complete && raftfsm.Mirrored(s):
-		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica list --share "+s.GetId()
-		t.addProblem(f, "share %s is unprotected until its new replicas are filled: `%s` shows them", nameAndID(s), f.command)
-	case !complete:
-		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica show "+copies[0].GetId()
-		t.addProblem(f, "share %s has no complete copy yet, so nothing can take it over: `%s` says how far it is", nameAndID(s), f.command)
-	}
+		"%s %s. Run `%s` to see why.", t.shareText(s), text, next)
 }
 
 func isBeingRemoved(r *tarnv1.Replica) bool {
@@ -97,6 +65,9 @@ func isBeingRemoved(r *tarnv1.Replica) bool {
 func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1.Serving) {
 	t.out.Replicas++
 	t.out.DivergentCopies += int32(len(r.GetDivergentCopies()))
+	for _, c := range r.GetDivergentCopies() {
+		t.noteDivergent(c)
+	}
 	switch state, _ := t.view.WorstCopy(s, r); state {
 	case tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
 		t.out.ReplicasActive++
@@ -114,7 +85,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	t.checkRulesAndSnapshots(s, r, report)
 	if status := r.GetManualReset().GetStatus(); status != 0 {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_STATUS_RESET, about: aboutReplica(s, r), command: "tarn replica reset-state " + r.GetId() + " available"}
-		t.addProblem(f, "the status of replica %s of share %s was set to %s by hand: `%s` ends that", r.GetId(), quotedName(s), enumWord(status, "STATUS_"), f.command)
+		t.addProblem(f, "%s has the status %s: it was set by hand. Run `tarn replica reset-state %s available` to end that.", t.replicaText(s, r), enumWord(status, "STATUS_"), t.replicaRef(s, r))
 	}
 	if (!active || raftfsm.Mirrored(s)) && t.leads {
 		t.checkLag(s, r, report)
@@ -161,7 +132,7 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *
 	default:
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
-	t.addProblem(f, "replica %s of share %s %s: %s", r.GetId(), quotedName(s), verb, e.GetMessage())
+	t.addProblem(f, "%s %s: %s. See `tarn replica show %s`.", t.replicaText(s, r), verb, ended(cmp.Or(e.GetMessage(), "its host has given no cause")), t.replicaRef(s, r))
 }
 
 // rootCause returns the kind of the host's or pool's problem that explains a replica's error, so that
@@ -190,12 +161,12 @@ func (t *tally) checkRulesAndSnapshots(s *tarnv1.Share, r *tarnv1.Replica, repor
 	}
 	for _, e := range r.GetRuleErrors() {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_RULE_FAILED, about: aboutReplica(s, r), command: "tarn access list " + s.GetId()},
-			"access rule %s of share %s is not in force on replica %s: %s", e.GetAccessRuleId(), quotedName(s), r.GetId(), told(e.GetMessage()))
+			"access rule %s is not in force on %s: %s. Check it with `tarn access list %s`.", e.GetAccessRuleId(), t.replicaText(s, r), ended(told(e.GetMessage())), t.shareRef(s))
 	}
 	for _, snap := range report.GetSnapshots() {
 		if snap.GetError() != "" {
 			t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, about: aboutReplica(s, r), command: "tarn snapshot show " + snap.GetSnapshotId()},
-				"snapshot %s of share %s fails on replica %s: %s", snap.GetSnapshotId(), quotedName(s), r.GetId(), told(snap.GetError()))
+				"snapshot %s fails on %s: %s. See `tarn snapshot show %[1]s`.", snap.GetSnapshotId(), t.replicaText(s, r), ended(told(snap.GetError())))
 		}
 	}
 }
@@ -212,12 +183,12 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 	}
 	if lag > 0 && report.GetMirror().GetFull() {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn replica show " + r.GetId(), code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE},
-			"replica %s of share %s has no room for writes that the others took: make room in its pool, or extend the share", r.GetId(), quotedName(s))
+			"%s lacks writes that the others took: it has no room for them. Make room in its pool, or extend the share.", t.replicaText(s, r))
 	}
 	if rpo := assignment.ReplicaRPO(s, r); lag > rpo && !filling {
 		t.out.MissedRpo++
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: timestampOrNil(t.now.Add(rpo - lag)), command: "tarn replica show " + r.GetId()},
-			"replica %s of share %s lags %s, %s %s", r.GetId(), quotedName(s), lag.Round(time.Millisecond), promiser(r), rpo)
+			"%s lags %s: %s %s. Run `tarn replica show %s` to see why.", t.replicaText(s, r), display.ShortDuration(lag), promiser(r), display.ShortDuration(rpo), t.replicaRef(s, r))
 	}
 }
 
@@ -225,5 +196,5 @@ func promiser(r *tarnv1.Replica) string {
 	if raftfsm.IsOffsite(r) {
 		return "its off-site RPO is"
 	}
-	return "its type promises"
+	return "its RPO is"
 }

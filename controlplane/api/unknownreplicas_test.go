@@ -58,7 +58,7 @@ func TestUnknownReplicasAreDecidedAbout(t *testing.T) {
 		}
 	}
 	status, err := op.Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})
-	if err != nil || !strings.Contains(strings.Join(status.GetProblems(), " "), "newer data of it in 2 replicas") {
+	if err != nil || !strings.Contains(strings.Join(status.GetProblems(), " "), "2 replicas of it with data that are newer") {
 		t.Errorf("status %v, %v", status.GetProblems(), err)
 	}
 	shown, err := op.Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})

@@ -46,6 +46,9 @@ func TestEveryFieldIsChecked(t *testing.T) {
 	for _, m := range methods(t) {
 		for i := range m.Input().Fields().Len() {
 			field := m.Input().Fields().Get(i)
+			if field.FullName() == "tarn.v1.ReportRequest.fence_trouble" { // see TestNoTextCostsAHostItsReport
+				continue
+			}
 			for name, value := range badValues(field) {
 				msg := dynamicpb.NewMessage(m.Input())
 				msg.Set(field, value)

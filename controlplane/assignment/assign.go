@@ -105,10 +105,16 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		Established:      r.GetLaunchedAt() != nil,
 		Encrypted:        extraspec.Encrypted(f.share.GetExtraSpecs()),
 		Keep:             extraspec.Keep(f.share, r),
+		KeepsEarlier:     r.GetKeepsEarlier(),
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 	}
 	a.TargetName = targetName(f.share)
+	for _, former := range r.GetFormerKeeps() {
+		if former.GetKeptEarlier() {
+			a.KeepsEarlierUntil = former.GetUntil()
+		}
+	}
 	if r.GetDataset() != "" {
 		a.Dataset, a.Path = r.GetDataset(), f.share.GetPath()
 	}

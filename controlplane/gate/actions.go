@@ -98,6 +98,7 @@ func catalogue() []row {
 		{procedure: tarnv1connect.AgentServiceAssignmentsProcedure, machines: agent | Offsite},
 		{procedure: tarnv1connect.AgentServiceReportProcedure, machines: agent | Offsite},
 		{procedure: tarnv1connect.AgentServiceRenewLeaseProcedure, machines: agent | Offsite},
+		{procedure: tarnv1connect.AgentServiceLeaveProcedure, machines: agent},
 		{procedure: tarnv1connect.OperatorServiceHelloProcedure, machines: ControlNode},
 		{procedure: tarnv1connect.OperatorServiceExchangeGossipProcedure, machines: ControlNode},
 		{procedure: tarnv1connect.MonitoringServiceGetScrapeTargetProcedure, machines: ControlNode},
@@ -289,6 +290,7 @@ func fieldActions(msg any) []use {
 	}
 	add(matches(msg, func(m *tarnv1.AllowAccessRequest) bool { return len(m.GetLocks()) > 0 }), "locks", actLock)
 	add(matches(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetKeep() != "" }), "keep", actSetKeep)
+	add(matches(msg, (*tarnv1.SetShareSpecsRequest).GetNow), "now", actSetKeep)
 	add(matches(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetReplaces() != "" }), "replaces", actChooseHost)
 	add(matches(msg, func(m *tarnv1.ReplaceHostRequest) bool { return m.GetBy() != "" }), "by", actChooseHost)
 	add(publishes(msg), "is_public", actPublish)
@@ -334,7 +336,7 @@ func costlySpec(msg any) string {
 	switch m := msg.(type) {
 	case *tarnv1.SetShareSpecsRequest:
 		keys = slices.Concat(keys, m.GetUnsetKeys(), m.GetResetKeys())
-	case *tarnv1.CreateShareRequest:
+	case *tarnv1.CreateShareRequest, *tarnv1.ManageShareRequest:
 	default:
 		return "" // only operators can set the specs of a share type
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/consensus"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // UnaryOnly implements the streaming methods of connect.Interceptor for all interceptors here. It
@@ -148,7 +149,12 @@ func (v validating) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if !ok {
 			return nil, errors.New("request is not a protobuf message")
 		}
-		if err := v.rules.check(req.Spec().Procedure, msg); err != nil {
+		err := v.rules.check(req.Spec().Procedure, msg)
+		if report, ok := msg.(*tarnv1.ReportRequest); ok && err != nil {
+			v.rules.mendReport(report)
+			err = v.rules.check(req.Spec().Procedure, msg)
+		}
+		if err != nil {
 			return nil, err
 		}
 		return next(ctx, req)

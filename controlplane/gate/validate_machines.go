@@ -1,12 +1,18 @@
 package gate
 
 import (
+	"cmp"
 	"crypto/x509"
 	"net/netip"
+	"strings"
 	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"tarn/controlplane/identity"
 	"tarn/controlplane/policy"
+	"tarn/internal/protostrings"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -34,12 +40,13 @@ func addAgentRules(r rules) {
 		c.required("session_id", m.GetSessionId())
 		for _, replica := range m.GetReplicas() {
 			c.id("replicas.replica_id", replica.GetReplicaId())
-			if to := replica.GetMovedTo(); to != nil && (len(to.GetDataset()) > 255 || to.GetPath() != "" && !isMountpoint(to.GetPath())) {
+			if !isPlace(replica.GetMovedTo()) {
 				c.fail("replicas.moved_to", "is not a dataset with a clean absolute path")
 			}
 			c.survey(replica.GetTree())
 		}
 	})
+	on(r, func(c *checker, m *tarnv1.LeaveRequest) { c.id("host_id", m.GetHostId()) })
 	on(r, func(c *checker, m *tarnv1.RenewLeaseRequest) {
 		c.id("host_id", m.GetHostId())
 		c.required("session_id", m.GetSessionId())
@@ -50,6 +57,39 @@ func addAgentRules(r rules) {
 			c.id("shares.share_id", s.GetShareId())
 			c.id("shares.replica_id", s.GetReplicaId())
 		}
+	})
+}
+
+func isPlace(to *tarnv1.Place) bool {
+	return len(to.GetDataset()) <= maxName && !strings.ContainsFunc(to.GetDataset(), unicode.IsControl) && (to.GetPath() == "" || isMountpoint(to.GetPath()))
+}
+
+// mendReport makes the texts of a report fit the rules. Many come from ZFS, and none may cost a host its whole
+// report. A name or path that would enter the state is left out instead of changed.
+func (r rules) mendReport(m *tarnv1.ReportRequest) {
+	for _, replica := range m.GetReplicas() {
+		if !isPlace(replica.GetMovedTo()) {
+			replica.MovedTo = nil
+		}
+		c := &checker{rules: r}
+		if c.survey(replica.GetTree()); len(c.violations) > 0 {
+			replica.Tree = nil
+		}
+	}
+	protostrings.Mend(m, func(field protoreflect.FieldDescriptor, text string) string {
+		if strings.HasSuffix(string(field.Name()), "_id") {
+			return text
+		}
+		text = strings.Map(func(c rune) rune {
+			if unicode.IsControl(c) {
+				return ' '
+			}
+			return c
+		}, text)
+		if limit := cmp.Or(r.long[field.Name()], maxName); len(text) > limit {
+			return strings.ToValidUTF8(text[:limit-len("…")], "") + "…"
+		}
+		return text
 	})
 }
 

@@ -85,6 +85,11 @@ func addShareRules(r rules) {
 		c.id("id", m.GetId())
 		c.resettable(m.GetStatus())
 	})
+	addAdoptionRules(r)
+	addReplicaRules(r)
+}
+
+func addAdoptionRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.ManageShareRequest) { c.adoption("", m) })
 	on(r, func(c *checker, m *tarnv1.ManageSharePreviewRequest) {
 		c.adoption("share.", m.GetShare())
@@ -93,10 +98,10 @@ func addShareRules(r rules) {
 		}
 		c.optionalRoot("new_copy", m.GetNewCopy(), m.GetShare().GetTree() != nil)
 		c.optionalDataset("named_copy", m.GetNamedCopy())
+		c.keep(m.GetKeepCopy())
 		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.UnmanageShareRequest) { c.id("id", m.GetId()) })
-	addReplicaRules(r)
 }
 
 // adoption checks a request to adopt a dataset. prefix is put before the field names in violations.
@@ -108,6 +113,7 @@ func (c *checker) adoption(prefix string, m *tarnv1.ManageShareRequest) {
 		c.fail(prefix+"path", "needs in_place, and must be a clean absolute path")
 	}
 	c.name(prefix+"host", m.GetHost())
+	c.specs(m.GetExtraSpecs())
 	c.optionalName(prefix+"name", m.GetName())
 	if m.GetSizeGib() != 0 {
 		c.sizeGiB(prefix+"size_gib", m.GetSizeGib())

@@ -16,7 +16,10 @@ import (
 // problem, which bounds the outbox.
 const maxTracked = 20
 
-const noLeader = tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER
+const (
+	noLeader  = tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER
+	divergent = tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES
+)
 
 // topic identifies a problem over time. Without a resource it stands for many problems of its kind.
 type topic struct {
@@ -57,7 +60,7 @@ type changes struct {
 func compare(v *raftfsm.View, announced, present []*tarnv1.Problem) (c changes) {
 	known, counts := map[topic]bool{}, map[tarnv1.ProblemKind]int{}
 	for _, p := range announced {
-		known[topicOf(p)] = true
+		known[topicOf(p)] = !renewed(p, present)
 	}
 	// exists has the kinds with any problem, including consequences.
 	exists := map[tarnv1.ProblemKind]bool{}
@@ -77,6 +80,8 @@ func compare(v *raftfsm.View, announced, present []*tarnv1.Problem) (c changes) 
 			entry.Resource = nil
 		} else if p.GetKind() == noLeader {
 			entry.Command = p.GetCommand()
+		} else if p.GetKind() == divergent {
+			entry.Since = p.GetSince()
 		}
 		if known[topicOf(p)] || known[many] {
 			c.lasting = append(c.lasting, p)
@@ -103,6 +108,13 @@ func compare(v *raftfsm.View, announced, present []*tarnv1.Problem) (c changes) 
 	return c
 }
 
+// renewed reports whether an announced problem stands for divergent copies, and there is a newer one now.
+func renewed(announced *tarnv1.Problem, present []*tarnv1.Problem) bool {
+	return announced.GetKind() == divergent && slices.ContainsFunc(present, func(p *tarnv1.Problem) bool {
+		return p.GetKind() == divergent && p.GetSince().AsTime().After(announced.GetSince().AsTime())
+	})
+}
+
 // obscured reports whether a problem depends on a host that is down. Such a problem does not begin, since
 // it only follows from that; and it does not end, since the leader cannot see whether it has.
 func obscured(v *raftfsm.View, p *tarnv1.Problem) bool {
@@ -116,6 +128,10 @@ func obscured(v *raftfsm.View, p *tarnv1.Problem) bool {
 		return down(id) && !slices.Contains([]tarnv1.ProblemKind{
 			tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED,
 		}, kind)
+	case tarnv1.ResourceKind_RESOURCE_KIND_SHARE:
+		s, _ := v.Share(id)
+		owner, _ := v.Replica(s.GetFencing().GetOwnerReplicaId())
+		return kind == tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED && down(owner.GetHostId())
 	case tarnv1.ResourceKind_RESOURCE_KIND_REPLICA:
 		r, _ := v.Replica(id)
 		s, _ := v.Share(r.GetShareId())

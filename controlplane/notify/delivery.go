@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -88,8 +89,10 @@ func (n *notifier) dispatch(ctx context.Context, r *raftv1.ReceiverRecord, o *ra
 }
 
 func (c *courier) accepted(messageID string) bool {
-	return c.last != nil && c.last.err == nil && c.last.message == messageID
+	return c.last != nil && c.last.delivered() && c.last.message == messageID
 }
+
+func (r result) delivered() bool { return r.err == nil || errors.Is(r.err, errPartial) }
 
 // note stores the result of an attempt, and sets the time of the next.
 func (n *notifier) note(r result) {
@@ -98,12 +101,12 @@ func (n *notifier) note(r result) {
 		return
 	}
 	c.busy, c.last = false, &r
-	if r.err == nil {
+	if r.delivered() {
 		c.failing, c.pause = time.Time{}, 0
 	} else {
 		c.pause = min(max(2*c.pause, n.Hold/3), longestPause)
 	}
-	if r.err != nil && c.failing.IsZero() {
+	if !r.delivered() && c.failing.IsZero() {
 		c.failing = r.began
 		n.Logger.Warn("a notification was not delivered, and is tried again", "receiver", r.receiver.GetReceiver().GetName(), "err", r.err)
 	}
@@ -128,12 +131,14 @@ func (n *notifier) recordProgress(receivers []*raftv1.ReceiverRecord, o *raftv1.
 			continue
 		case c.last.err == nil && d != nil:
 			d.FailingSince, d.Error = nil, ""
-		case c.last.err != nil && d.GetFailingSince() == nil && c.last.began.Sub(c.failing) >= failingAfter:
+		case errors.Is(c.last.err, errPartial) && d != nil:
+			d.FailingSince, d.Error = cmp.Or(d.GetFailingSince(), timestamppb.New(c.last.began)), line(c.last.err.Error(), maxText)
+		case !c.last.delivered() && d.GetFailingSince() == nil && c.last.began.Sub(c.failing) >= failingAfter:
 			d = ensureDelivery(o, id)
 			d.FailingSince, d.Error = timestamppb.New(c.failing), line(c.last.err.Error(), maxText)
 		}
 		// A message that will never be accepted must not hold up a newer one.
-		if d != nil && (c.last.err == nil || errors.Is(c.last.err, errContent) && len(d.Pending) > 1) {
+		if d != nil && (c.last.delivered() || errors.Is(c.last.err, errContent) && len(d.Pending) > 1) {
 			d.Pending = slices.DeleteFunc(d.Pending, func(id string) bool { return id == c.last.message })
 		}
 	}

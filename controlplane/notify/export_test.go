@@ -11,3 +11,5 @@ var (
 func MessageAbout(p *tarnv1.Problem) *tarnv1.Notification {
 	return changes{began: []*tarnv1.Problem{p}}.message("tarn", "s1")
 }
+
+var ErrPartial = errPartial

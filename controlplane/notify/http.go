@@ -13,6 +13,7 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,8 +38,17 @@ func (s Sender) sendHTTP(ctx context.Context, to *Destination, key []byte, m *ta
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: s.Roots}, TLSHandshakeTimeout: sendTime,
 		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: maxResponse,
 	}
+	transport.OnProxyConnectResponse = func(_ context.Context, _ *url.URL, _ *http.Request, res *http.Response) error {
+		if res.StatusCode != http.StatusOK {
+			return proxyRefusal(res.StatusCode)
+		}
+		return nil
+	}
 	defer transport.CloseIdleConnections()
 	res, err := transport.RoundTrip(req)
+	if refusal, ok := errors.AsType[proxyRefusal](err); ok {
+		return refusal
+	}
 	if err != nil {
 		return connectionError(ctx, err, "the connection was closed, or the answer is not HTTP")
 	}
@@ -60,6 +70,14 @@ func (s Sender) sendHTTP(ctx context.Context, to *Destination, key []byte, m *ta
 	return nil
 }
 
+// proxyRefusal is the status with which a proxy has refused a tunnel.
+type proxyRefusal int
+
+// Error implements error.
+func (code proxyRefusal) Error() string {
+	return fmt.Sprintf("the proxy answers HTTP %d %s; check HTTPS_PROXY of the control-plane nodes", int(code), http.StatusText(int(code)))
+}
+
 func newRequest(ctx context.Context, to *Destination, key []byte, m *tarnv1.Notification) (req *http.Request, err error) {
 	method, header := http.MethodPost, http.Header{"User-Agent": {"tarn"}}
 	var body []byte
@@ -72,6 +90,11 @@ func newRequest(ctx context.Context, to *Destination, key []byte, m *tarnv1.Noti
 		if len(m.GetFailovers()) > 0 || slices.ContainsFunc(m.GetBegan(), isCritical) {
 			header.Set("Priority", "high")
 		}
+	case kindChat: // Mattermost takes a field "type" for the type of the post, and refuses it
+		if body, err = json.Marshal(map[string]string{"text": chatText(m)}); err != nil {
+			return nil, err
+		}
+		header.Set("Content-Type", "application/json")
 	default:
 		if body, err = webhookBody(m); err != nil {
 			return nil, err

@@ -18,9 +18,34 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
+// errRecipient is wrapped by the error of a server that refuses a recipient.
+var errRecipient = errors.New("the server refuses a recipient")
+
+// sendMail sends one mail to all recipients. go-mail gives that up if any of them is refused, so each then gets
+// a mail of its own.
 func (s Sender) sendMail(ctx context.Context, to *Destination, m *tarnv1.Notification) error {
+	err := s.sendMailTo(ctx, to, to.to, m)
+	if !errors.Is(err, errRecipient) || len(to.to) == 1 {
+		return err
+	}
+	var failures []string
+	for _, address := range to.to {
+		if err := s.sendMailTo(ctx, to, []string{address}, m); err != nil {
+			failures = append(failures, address+": "+err.Error())
+		}
+	}
+	switch len(failures) {
+	case 0:
+		return nil
+	case len(to.to):
+		return err
+	}
+	return fmt.Errorf("%w, but not %s", errPartial, strings.Join(failures, "; "))
+}
+
+func (s Sender) sendMailTo(ctx context.Context, to *Destination, recipients []string, m *tarnv1.Notification) error {
 	msg := mail.NewMsg(mail.WithNoDefaultUserAgent())
-	if err := errors.Join(msg.FromFormat("tarn", to.from), msg.To(to.to...)); err != nil {
+	if err := errors.Join(msg.FromFormat("tarn", to.from), msg.To(recipients...)); err != nil {
 		return err
 	}
 	msg.Subject(m.GetSubject())
@@ -95,7 +120,7 @@ func mailError(ctx context.Context, err error) error {
 		case step.Reason == mail.ErrSMTPMailFrom:
 			return fmt.Errorf("the server refuses the sender with %s; it may need a login, or another address in from=", code)
 		case step.Reason == mail.ErrSMTPRcptTo:
-			return fmt.Errorf("the server refuses a recipient with %s", code)
+			return fmt.Errorf("%w with %s", errRecipient, code)
 		case !step.IsTemp():
 			return fmt.Errorf("%w with %s", errContent, code)
 		}
@@ -104,11 +129,14 @@ func mailError(ctx context.Context, err error) error {
 	reply, replied := errors.AsType[*textproto.Error](err)
 	switch { // go-mail has no types for these errors
 	case replied && strings.Contains(err.Error(), "SMTP AUTH failed"):
-		return fmt.Errorf("the server refuses the login with SMTP %d", reply.Code)
+		return fmt.Errorf("the server refuses the login with SMTP %d; if it takes only OAuth, as Microsoft 365 does, send through a relay", reply.Code)
 	case replied:
 		return fmt.Errorf("the server answers SMTP %d", reply.Code)
 	case strings.Contains(err.Error(), "does not support STARTTLS"):
 		return errors.New("the server offers no STARTTLS; without a login, tls=none in the URL sends in the clear")
 	}
-	return connectionError(ctx, err, "the connection was closed, or the answer is not SMTP; port 465 needs smtps://")
+	if err = connectionError(ctx, err, "the connection was closed, or the answer is not SMTP; port 465 needs smtps://"); errors.Is(err, errSilent) {
+		return fmt.Errorf("%w; a port that begins with TLS, such as 465, needs smtps://", err)
+	}
+	return err
 }

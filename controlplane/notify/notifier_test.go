@@ -209,6 +209,39 @@ func TestProblemIsAnnouncedRepeatedAndEnded(t *testing.T) {
 	})
 }
 
+func TestEachNewDivergentCopyIsAnnounced(t *testing.T) {
+	play(t, func(w *world) {
+		defer w.lead()()
+		w.addMail("mail")
+		copies := func(text string, newest time.Time) {
+			w.have(&tarnv1.Problem{
+				Kind: tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, Text: text, Since: timestamppb.New(newest),
+				Resource: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_CLUSTER},
+			})
+		}
+		first := time.Now()
+		copies("one copy", first)
+		w.expect(2*time.Minute, "one copy")
+		copies("two copies", time.Now())
+		w.expect(2*time.Minute, "two copies")
+		copies("one copy", first)
+		w.expect(2 * time.Minute)
+	})
+}
+
+func TestMailForSomeIsNotRepeated(t *testing.T) {
+	play(t, func(w *world) {
+		defer w.lead()()
+		w.addMail("mail")
+		w.answer("mail", notify.ErrPartial)
+		w.have(down("a"))
+		w.expect(time.Hour, "host a is down")
+		if d := w.FSM.View().Outbox().GetDeliveries()[0]; d.GetFailingSince() == nil || len(d.GetPending()) > 0 {
+			t.Errorf("the delivery is %v", d)
+		}
+	})
+}
+
 func TestManyProblemsAreOneSmallMessage(t *testing.T) {
 	play(t, func(w *world) {
 		w.addMail("mail")

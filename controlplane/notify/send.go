@@ -23,6 +23,11 @@ const (
 // errContent is wrapped by the error of a receiver that works, but will never accept this message.
 var errContent = errors.New("the message was refused")
 
+// errPartial is wrapped by the error of a mail that only some recipients got. It is not sent again.
+var errPartial = errors.New("the mail has reached some recipients")
+
+var errSilent = errors.New("no answer in time")
+
 // Sender delivers messages. The zero value trusts the system's certificate authorities.
 type Sender struct{ Roots *x509.CertPool }
 
@@ -47,7 +52,7 @@ func connectionError(ctx context.Context, err error, otherwise string) error {
 		return fmt.Errorf("the name %s cannot be resolved", lookup.Name)
 	}
 	if timeout, ok := errors.AsType[net.Error](err); ctx.Err() != nil || ok && timeout.Timeout() {
-		return errors.New("no answer in time")
+		return errSilent
 	}
 	if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fmt.Errorf("its certificate is not trusted: %s", line(invalid.Err.Error(), 200))

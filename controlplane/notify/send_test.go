@@ -149,6 +149,11 @@ func TestHTTPReceivers(t *testing.T) {
 		t.Errorf("webhook: %s", r.body)
 	}
 
+	var chat map[string]string
+	if r = deliver("chat+https://" + at + "/hooks/x"); json.Unmarshal(r.body, &chat) != nil || len(chat) != 1 || chat["text"] != payload.Text {
+		t.Errorf("chat: %s", r.body)
+	}
+
 	r = deliver("ntfy://:tk_1@" + at + "/topic")
 	title, _ := new(mime.WordDecoder).DecodeHeader(r.Header.Get("Title"))
 	if title != oddSubject || r.URL.Path != "/topic" || r.Header.Get("Authorization") != "Bearer tk_1" || r.Header.Get("Priority") != "high" ||
@@ -301,6 +306,10 @@ func TestMail(t *testing.T) {
 		"smtp://" + plain + "?to=typo@example.org":         "refuses a recipient with SMTP 550",
 	} {
 		wantError(t, send(t.Context(), sender, url, m), want)
+	}
+	err := send(t.Context(), sender, "smtp://"+plain+"?to=gone@example.org,ops@example.org", m)
+	if wantError(t, err, "but not gone@example.org"); !errors.Is(err, notify.ErrPartial) || len(got) != 1 {
+		t.Errorf("with one refused address, %d mails arrive: %v", len(got), err)
 	}
 	if err := send(t.Context(), sender, "smtp://"+plain+to+"&from=spam@example.org", m); !errors.Is(err, notify.ErrContent) {
 		t.Errorf("refused content: %v", err)

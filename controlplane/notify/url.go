@@ -16,6 +16,7 @@ const (
 	kindMail      = tarnv1.ReceiverKind_RECEIVER_KIND_MAIL
 	kindWebhook   = tarnv1.ReceiverKind_RECEIVER_KIND_WEBHOOK
 	kindNtfy      = tarnv1.ReceiverKind_RECEIVER_KIND_NTFY
+	kindChat      = tarnv1.ReceiverKind_RECEIVER_KIND_CHAT
 	kindHeartbeat = tarnv1.ReceiverKind_RECEIVER_KIND_HEARTBEAT
 )
 
@@ -26,6 +27,7 @@ var schemes = map[string]struct {
 }{
 	"smtp": {kindMail, "smtp"}, "smtps": {kindMail, "smtps"},
 	"https": {kindWebhook, "https"}, "http": {kindWebhook, "http"},
+	"chat+https": {kindChat, "https"}, "chat+http": {kindChat, "http"},
 	"ntfy": {kindNtfy, "https"}, "ntfy+http": {kindNtfy, "http"},
 	"heartbeat+https": {kindHeartbeat, "https"}, "heartbeat+http": {kindHeartbeat, "http"},
 }
@@ -51,7 +53,7 @@ func (d *Destination) String() string {
 	return d.scheme + "://" + d.url.Host
 }
 
-const encodingHint = "in a user name or password, write # as %23, % as %25, / as %2F, ? as %3F and a space as %20"
+const encodingHint = "in a user name or password, percent-encode every character but ASCII letters and digits, as in %23 for #, %2F for / and %C3%A4 for ä"
 
 // ParseURL checks a receiver's URL. Its errors quote no part of it.
 func ParseURL(text string) (*Destination, error) {
@@ -61,7 +63,7 @@ func ParseURL(text string) (*Destination, error) {
 	}
 	s, known := schemes[u.Scheme]
 	if !known || u.Hostname() == "" {
-		return nil, errors.New("must begin with smtp://, smtps://, https://, http://, ntfy://, ntfy+http://, heartbeat+https:// or heartbeat+http://, and a host")
+		return nil, errors.New("must begin with smtp://, smtps://, https://, http://, chat+https://, chat+http://, ntfy://, ntfy+http://, heartbeat+https:// or heartbeat+http://, and a host")
 	}
 	if port, err := strconv.ParseUint(cmp.Or(u.Port(), "1"), 10, 16); err != nil || port == 0 {
 		return nil, errors.New("has a port that is not between 1 and 65535")

@@ -47,6 +47,8 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, critical, "TarnPoolUnhealthy", "TarnPoolUnhealthy"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, critical, AnyAlert, "TarnReplicaError"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_ERROR, critical, "TarnReplicaError", "TarnReplicaError"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, critical, AnyAlert, "Share without a copy"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SPACE_SHORT, critical, AnyAlert, "Full pool"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS, critical, "TarnCertificateEnds", "TarnCertificateEnds"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, warning, "TarnWritesLost", "TarnWritesLost"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, warning, AnyAlert, "Held order"},

@@ -15,7 +15,7 @@ import (
 )
 
 // reportPruning adds a user message, once per event, about the snapshots that a replica removed early
-// because its pool was short of space.
+// or skipped, because it was short of space.
 func (r *round) reportPruning(s *shareFacts, rep *tarnv1.Replica, p *tarnv1.EarlyPruning) {
 	if p == nil {
 		return
@@ -30,16 +30,25 @@ func (r *round) reportPruning(s *shareFacts, rep *tarnv1.Replica, p *tarnv1.Earl
 		text  string
 	}{
 		{p.GetRecent(), "that no policy kept"},
+		{p.GetFormer(), "that only a former policy kept"},
 		{p.GetCopied(), "of the history, which a copy still has"},
 		{p.GetAwaited(), "that a copy had not received yet"},
+		{p.GetSkipped(), "that the copy skipped, since only a newer state fitted"},
 	} {
 		if k.count > 0 {
 			kinds = append(kinds, fmt.Sprint(k.count, " ", k.text))
 		}
 	}
+	place, fate, advice := "The storage pool", "removed early", "Ask the operator for space."
+	if p.GetQuotaDataset() != "" {
+		place, advice = "A quota that counts snapshots", "The operator can replace it by a refquota."
+	}
+	if p.GetSkipped() > 0 {
+		place, fate = "A copy", "left out or removed early"
+	}
 	m := r.message(s, resourceOf(s, rep), actionUpdate, detailDriver, fmt.Sprintf(
-		"The storage pool was short of space at %s, and snapshots from %s to %s were removed early: %s. `tarn share history %s` lists the states that are left. Ask the operator for space.",
-		stamp(p.GetAt().AsTime()), stamp(p.GetOldest().AsTime()), stamp(p.GetNewest().AsTime()), strings.Join(kinds, "; "), s.GetId()), "")
+		"%s was short of space at %s, and snapshots from %s to %s were %s: %s. `tarn share history %s` lists the states that are left. %s",
+		place, stamp(p.GetAt().AsTime()), stamp(p.GetOldest().AsTime()), stamp(p.GetNewest().AsTime()), fate, strings.Join(kinds, "; "), s.GetId(), advice), "")
 	m.Id = id
 	r.batch.Messages = append(r.batch.Messages, m)
 }

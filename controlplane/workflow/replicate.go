@@ -34,6 +34,8 @@ type replication struct {
 	path    string
 	// tree is set for a recursive request.
 	tree *tarnv1.Tree
+	// specs are the new share's own extra specs.
+	specs map[string]string
 }
 
 // ReplicateDataset implements ShareService.ReplicateDataset.
@@ -131,7 +133,7 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 func (r *replication) manageRequest(shareType string) *tarnv1.ManageShareRequest {
 	return &tarnv1.ManageShareRequest{
 		Dataset: r.req.GetDataset(), Host: r.from.GetName(), ShareType: shareType, Name: r.req.GetName(), ShareProto: "NFS", InPlace: r.inPlace, Path: r.path,
-		Tree: r.tree,
+		Tree: r.tree, ExtraSpecs: r.specs,
 	}
 }
 
@@ -141,7 +143,14 @@ func (r *replication) adopt(ctx context.Context, plan *tarnv1.ReplicatePlan) (*t
 			return nil, err
 		}
 	}
-	return r.api.Shares.ManageShare(ctx, r.manageRequest(plan.GetShareType()))
+	req := r.manageRequest(plan.GetShareType())
+	req.PruneEarlier = plan.GetPreview().GetFinding().ExpiringSnapshots != nil
+	share, err := r.api.Shares.ManageShare(ctx, req)
+	if violates(err, "") { // an older node takes the policy only after the adoption
+		req.ExtraSpecs, req.PruneEarlier = nil, false
+		return r.api.Shares.ManageShare(ctx, req)
+	}
+	return share, err
 }
 
 // complete takes the steps that follow the adoption of out's share, and adds their records to out.
@@ -161,6 +170,7 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 	create := &tarnv1.CreateReplicaRequest{
 		ShareId: id, FromDataset: r.copyDataset(), Dataset: r.req.GetInto(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(),
 	}
+	create.PruneEarlier = r.req.GetPruneEarlier()
 	out.Replica, err = EnsureReplicaOn(ctx, r.api, create, r.to, r.pool)
 	return after("the share is served, and has no copy yet", err)
 }
@@ -168,6 +178,15 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 // policy returns the retention policy of a new share whose type has the given extra specs.
 func (r *replication) policy(specs map[string]string) string {
 	return cmp.Or(r.req.GetKeep(), specs[extraspec.KeepKey], defaultKeep)
+}
+
+// historySpecs returns the extra specs with which a new share of such a type keeps its history from the start.
+func (r *replication) historySpecs(ofType map[string]string) map[string]string {
+	specs := map[string]string{extraspec.RevertKey: "true"}
+	if policy := r.policy(ofType); policy != cmp.Or(ofType[extraspec.KeepKey], extraspec.KeepNone) {
+		specs[extraspec.KeepKey] = policy
+	}
+	return specs
 }
 
 // keepHistory sets the share's retention policy and enables reverts. If the share already has a copy
@@ -178,9 +197,10 @@ func (r *replication) keepHistory(ctx context.Context, s *tarnv1.Share) error {
 	switch policy := r.policy(s.GetExtraSpecs()); {
 	case r.req.GetKeep() == "" && !fresh:
 		return nil
+	case policy == s.GetExtraSpecs()[extraspec.KeepKey]:
 	case strings.EqualFold(policy, extraspec.KeepNone):
 		req.UnsetKeys = []string{extraspec.KeepKey}
-	case policy != s.GetExtraSpecs()[extraspec.KeepKey]:
+	default:
 		req.ExtraSpecs[extraspec.KeepKey] = policy
 	}
 	_, err := r.api.Shares.SetShareSpecs(ctx, req)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/client"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -23,8 +24,9 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	if r.tree != nil {
 		plan.ShareType = cmp.Or(r.req.GetShareType(), TreeType)
 	}
-	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait()}
-	_, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
+	t, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
+	r.specs = r.historySpecs(t.GetExtraSpecs())
+	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait(), KeepCopy: r.req.GetKeepCopy()}
 	if r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())
 	}
@@ -52,13 +54,16 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	} else if r.req.GetShareType() == "" && !found.GetHasQuota() {
 		plan.ShareType = UnlimitedType
 	}
-	t, _ := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}) // it may not exist yet
-	plan.Keep = r.policy(t.GetExtraSpecs())
+	t, _ = r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}) // it may not exist yet
+	plan.Keep, r.specs = r.policy(t.GetExtraSpecs()), r.historySpecs(t.GetExtraSpecs())
 	r.req.Copy = cmp.Or(r.req.GetCopy(), plan.GetPreview().GetCopy().GetDataset(), NoCopy)
 	if err := r.choosePool(found); err != nil {
 		return nil, err
 	}
-	return plan, r.placeCopy(ctx, ask)
+	err = r.placeCopy(ctx, ask)
+	copied := plan.GetPreview().GetCopy()
+	r.req.PruneEarlier = copied != nil && copied.ExpiringSnapshots != nil
+	return plan, err
 }
 
 const otherPlace = "--into DATASET names a new copy; with --own-paths the copy is mounted at its own mountpoint, also after a promotion"
@@ -76,7 +81,7 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 	}
 	_, below, _ := strings.Cut(r.req.GetDataset(), "/")
 	r.req.Into = cmp.Or(r.req.GetInto(), path.Join(r.pool, below))
-	ask.CopyHost, ask.NewCopy, ask.OwnPaths = r.to.GetName(), r.req.GetInto(), r.req.GetOwnPaths()
+	ask.CopyHost, ask.NewCopy, ask.OwnPaths, ask.KeepCopy = r.to.GetName(), r.req.GetInto(), r.req.GetOwnPaths(), ""
 	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
 	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" {
 		return refused("%s: %s", r.to.GetName(), obstacle).next("%s", otherPlace)
@@ -95,6 +100,10 @@ func (r *replication) preview(ctx context.Context, ask *tarnv1.ManageSharePrevie
 		ask.NamedCopy, ask.OwnPaths = named, r.req.GetOwnPaths()
 	}
 	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
+	if ask.KeepCopy != "" && violates(err, "") { // an older node does not know keep_copy
+		ask.KeepCopy = ""
+		p, err = r.api.Shares.ManageSharePreview(ctx, ask)
+	}
 	if named == "" {
 		return p, err
 	}
@@ -116,6 +125,9 @@ func (r *replication) previewEach(ctx context.Context, ask *tarnv1.ManageSharePr
 		return nil, err
 	}
 	ask.Share.Dataset, ask.Share.Host = named, r.to.GetName()
+	if keep := r.req.GetKeepCopy(); keep != "" {
+		ask.Share.ExtraSpecs[extraspec.KeepKey] = keep
+	}
 	there, err := r.api.Shares.ManageSharePreview(ctx, ask)
 	p.Copy = there.GetFinding()
 	return p, err

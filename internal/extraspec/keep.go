@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,6 +19,12 @@ const claimWord = "claim"
 
 // KeepNone is the policy that keeps the newest snapshots only.
 const KeepNone = "none"
+
+// KeepAll is a policy that keeps every state.
+const KeepAll = "36500d:all"
+
+// KeepGrace is how long a replaced policy goes on protecting its states.
+const KeepGrace = 24 * time.Hour
 
 // maxKeepParts bounds the rules and claims of a policy.
 const maxKeepParts = 32
@@ -54,18 +61,55 @@ func (p KeepPolicy) Message() *tarnv1.KeepPolicy {
 	return m
 }
 
-// Keep returns the retention policy of a replica. The policy was validated when it was stored; if it
-// cannot be parsed nevertheless, every snapshot is kept.
-func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
-	text := KeepText(share, r)
-	if text == "" {
-		return nil
+// Covers reports whether r keeps all that other keeps.
+func (r KeepRule) Covers(other KeepRule) bool {
+	return r.For >= other.For && (r.Every <= 0 || other.Every > 0 && other.Every%r.Every == 0)
+}
+
+// beyond returns the rules of p that keep states which next does not, and the claims that only next has.
+func (p KeepPolicy) beyond(next KeepPolicy) KeepPolicy {
+	return KeepPolicy{
+		Rules: slices.DeleteFunc(slices.Clone(p.Rules), func(old KeepRule) bool {
+			return slices.ContainsFunc(next.Rules, func(r KeepRule) bool { return r.Covers(old) })
+		}),
+		Claims: slices.DeleteFunc(slices.Clone(next.Claims), func(claim string) bool { return slices.Contains(p.Claims, claim) }),
 	}
-	p, err := ParseKeep(text)
+}
+
+// storedKeep parses a policy that was validated when it was stored. If that fails nevertheless, every
+// snapshot is kept.
+func storedKeep(text string) KeepPolicy {
+	p, err := ParseKeep(cmp.Or(text, KeepNone))
 	if err != nil {
-		p = KeepPolicy{Rules: []KeepRule{{For: longestAge}}}
+		return KeepPolicy{Rules: []KeepRule{{For: longestAge}}}
 	}
-	return p.Message()
+	return p
+}
+
+// Shorter reports whether the policy next may remove a snapshot that old keeps.
+func Shorter(old, next string) bool { return storedKeep(old).beyond(storedKeep(next)).Message() != nil }
+
+// Keep returns the retention policy of a replica, with the parts of its former policies that keep more. An
+// agent that does not know their ends goes on keeping those states.
+func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
+	p := storedKeep(KeepText(share, r))
+	m := p.Message()
+	for _, former := range r.GetFormerKeeps() { // the last one ends last
+		more := storedKeep(former.GetKeep()).beyond(p).Message()
+		if more == nil {
+			continue
+		}
+		m = cmp.Or(m, &tarnv1.KeepPolicy{})
+		for _, rule := range more.GetRules() {
+			rule.Until = former.GetUntil()
+		}
+		m.Rules = append(more.GetRules(), m.GetRules()...)
+		for _, claim := range more.GetClaims() {
+			m.Claims = slices.DeleteFunc(slices.Clone(m.GetClaims()), func(c string) bool { return c == claim })
+			m.LaterClaims, m.LaterClaimsAt = append(m.LaterClaims, claim), former.GetUntil()
+		}
+	}
+	return m
 }
 
 // KeepText returns the retention policy of a replica as it was written: its own, or else its share's.

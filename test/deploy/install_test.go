@@ -20,7 +20,8 @@ func TestInstall(t *testing.T) {
 	}
 	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp", "psql", "smbd", "smbclient", "syncoid", "sanoid")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
-	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees}
+	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees,
+		"history": keptHistory, "leaving": leaving}
 	told := make(chan bool, len(stories)+1)
 	t.Cleanup(func() {
 		for command, ran := range g.ran {
@@ -98,7 +99,7 @@ func deaths(s *site, s1, s2 *server) {
 	s1.isBack()
 	s1.takesNoWrites(home)
 	s1.types("tarn replica promote home/s1 --wait")
-	s1.until("grep new /tank/home/new && { grep last /tank/home/last || tarn status | grep 'divergent copies are kept'; }")
+	s1.until("grep new /tank/home/new && { grep last /tank/home/last || tarn status | grep -E 'divergent cop(y is|ies are) kept'; }")
 
 	// The owner is installed anew, from what was kept elsewhere.
 	s1.sh("tarn operator snapshot save /root/backup; cp -r /var/lib/tarn/pki /root/pki; dpkg --purge tarn")
@@ -119,7 +120,7 @@ func wrongWords(s *site, s1, s2 *server) {
 	s1.cable("up")
 	s1.isBack()
 	s1.takesNoWrites(home)
-	s1.until("tarn status | grep '1 divergent copies are kept'")
+	s1.until("tarn status | grep '1 divergent copy is kept'")
 
 	s2.off()
 	s1.types("tarn takeover --s2-is-off")

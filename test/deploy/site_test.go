@@ -197,6 +197,6 @@ func (v *server) servesThrough(what, path string, event func()) {
 // isBack waits until a server votes and its copy of home is in sync.
 func (v *server) isBack() {
 	v.t.Helper()
-	v.until("tarn operator raft list | grep -E '" + v.address + ":7400 +(voter|leader)' && tarn status >/tmp/status && ! grep -E 'goes on without|is down|not heard' /tmp/status")
+	v.until("tarn operator raft list | grep -E '" + v.address + ":7400 +(voter|leader)' && tarn status >/tmp/status && ! grep -E 'goes on without|is down|does not answer|has not answered' /tmp/status")
 	v.until("tarn doctor && tarn replica list --host " + v.name + " | grep -w in_sync")
 }

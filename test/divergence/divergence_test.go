@@ -208,7 +208,7 @@ func TestRetentionOnAPool(t *testing.T) {
 	h.must(h.fs.Hold(ctx, "mine", h.dataset()+"@tarn.03"))
 	h.must(h.fs.Clone(ctx, h.dataset()+"@tarn.05", h.root()+"/clone", map[string]string{zfs.PropCanMount: "noauto"}))
 	w := h.worker()
-	before, err := w.Preview(ctx, nil)
+	before, err := w.Preview(ctx, &tarnv1.RetentionQuestion{Keep: nil})
 	h.must(err)
 	if before.GetTotal() != 16 || before.GetGoing() != 12 {
 		t.Errorf("preview without a policy: %d of %d go", before.GetGoing(), before.GetTotal())
@@ -222,7 +222,7 @@ func TestRetentionOnAPool(t *testing.T) {
 	if n := h.count("destroy"); n != 1 {
 		t.Errorf("%d calls destroyed, want one for all", n)
 	}
-	after, err := w.Preview(ctx, first)
+	after, err := w.Preview(ctx, &tarnv1.RetentionQuestion{Keep: first})
 	h.must(err)
 	reasons := map[string]tarnv1.RetentionReason{}
 	for _, v := range after.GetSnapshots() {

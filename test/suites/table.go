@@ -77,7 +77,7 @@ func chaos(name string, s step) suite {
 var (
 	// kernelOnly need the kernel's ZFS or NFS, and so a row of test/vm/suites.
 	kernelOnly = []string{
-		"TestKernel", "TestKernelNFS.*", "TestKernelTree", "TestKernelOffsite", "TestUnprivilegedAgentExportsByTheKernel",
+		"TestKernel", "TestKernelNFS.*", "TestKernelTree", "TestKernelOffsite", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
 		"TestClientsOfOthersKeepAShareInUse", "TestWatchdogsDriver", "TestIdlePoolsAreNotWritten", "TestEncryptedSharesOnZFS",
 		"TestRawStreamsReturn", "TestChangedKeyTravels", "TestZSuspendedPool",
 	}
@@ -95,7 +95,7 @@ var needs = map[string]string{
 	"agent":                   "agent e2e",
 	"agent/endpoint":          "agent addresses kernel-addresses",
 	"agent/export":            "agent addresses kernel-exports kernel-6.1-exports",
-	"agent/gluster":           "agent writable kernel-writable",
+	"agent/gluster":           "agent writable kernel-writable kernel-writable-9",
 	"agent/keys":              "agent kernel-encryption",
 	"agent/lease":             "agent chaos kernel-watchdog",
 	"agent/mirror":            "agent writable",
@@ -103,7 +103,7 @@ var needs = map[string]string{
 	"agent/offsite":           "agent install kernel-trees",
 	"agent/place":             "agent replicate install",
 	"agent/privsep":           "zfs install kernel-agent kernel-6.1-agent",
-	"agent/replicate":         "replicate crashes chaos kernel-replicate kernel-idle",
+	"agent/replicate":         "replicate crashes chaos kernel-replicate kernel-idle kernel-boot",
 	"agent/retention":         "agent zfs replicate random kernel-divergence",
 	"agent/stream":            "agent replicate random",
 	"agent/tree":              "agent install chaos-tree kernel-trees",

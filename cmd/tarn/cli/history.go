@@ -100,6 +100,12 @@ func historiesText(s *tarnv1.Share) string {
 		if text := extentText(h.GetExtent()); text != "" {
 			line += "; " + text
 		}
+		for _, former := range h.GetFormerKeeps() {
+			line += fmt.Sprintf("\n  the former policy %s protects its states until %s; set it again to keep them", cmp.Or(former.GetKeep(), extraspec.KeepNone), localText(former.GetUntil()))
+		}
+		if n := int(h.GetExtent().GetWaitingStates()); n > 0 && len(h.GetFormerKeeps()) > 0 {
+			line += "\n  to be removed then: " + command.Plural(n, "state")
+		}
 		lines = append(lines, line)
 	}
 	return strings.Join(lines, "\n")
@@ -117,52 +123,4 @@ func originText(s *tarnv1.Share) string {
 		return ""
 	}
 	return s.GetOrigin().GetShareId() + " at " + localText(s.GetOrigin().GetTakenAt())
-}
-
-// checkKeep returns a usage error if policy is not a valid retention policy. An empty policy is
-// accepted.
-func checkKeep(flag, policy string) error {
-	if _, err := extraspec.ParseKeep(policy); err != nil && policy != "" {
-		return usage("%s %w", flag, err)
-	}
-	return nil
-}
-
-// shareKeep is the value of --keep that resets a replica to its share's retention policy.
-const shareKeep = "share"
-
-// setKeep sets a replica's retention policy. On a terminal it asks for confirmation if the policy
-// would remove snapshots.
-func (a *app) setKeep(ctx context.Context, r *tarnv1.Replica, policy string, yes bool) (*tarnv1.Replica, error) {
-	if strings.EqualFold(policy, shareKeep) {
-		policy = ""
-	}
-	if err := checkKeep("--keep", policy); err != nil {
-		return nil, err
-	}
-	if a.WillAsk(yes) {
-		if err := a.confirmKeep(ctx, r, policy); err != nil {
-			return nil, err
-		}
-	}
-	return a.api.Replicas.SetReplicaKeep(ctx, &tarnv1.SetReplicaKeepRequest{Id: r.GetId(), Keep: policy})
-}
-
-func (a *app) confirmKeep(ctx context.Context, r *tarnv1.Replica, policy string) error {
-	s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
-	if err != nil {
-		return err
-	}
-	policy = cmp.Or(policy, extraspec.KeepText(s, nil))
-	tried, err := a.api.Shares.GetShareRetention(ctx, &tarnv1.GetShareRetentionRequest{Id: s.GetId(), Keep: &policy})
-	for _, on := range tried.GetReplicas() {
-		switch p := on.GetPreview(); {
-		case on.GetReplicaId() != r.GetId():
-		case p == nil:
-			return a.Confirm(ctx, false, "The replica's host does not say which snapshots this policy removes: %s.", command.Printable(on.GetError()))
-		case p.GetGoing() > 0:
-			return a.Confirm(ctx, false, "This policy removes %d of the replica's %d snapshots for good.", p.GetGoing(), p.GetTotal())
-		}
-	}
-	return err
 }

@@ -42,7 +42,8 @@ func (notifyAdd) Help() string {
 
 	smtp://USER:PASSWORD@HOST?to=ADDRESS   mail with STARTTLS; smtps:// for implicit TLS
 	smtp://localhost?to=ADDRESS            mail through the mail server of each control-plane node
-	https://HOST/PATH                      a signed JSON webhook; also Slack and Mattermost
+	https://HOST/PATH                      a signed JSON webhook
+	chat+https://HOST/PATH                 an incoming webhook of Mattermost or Slack
 	ntfy://ntfy.sh/TOPIC                   ntfy; with a token: ntfy://:TOKEN@HOST/TOPIC
 	heartbeat+https://HOST/PATH            called each minute while nothing is critical`
 }

@@ -156,7 +156,7 @@ func (c *replicaResync) Run(ctx context.Context, a *app, api *client.Client) err
 }
 
 type replicaSet struct {
-	command.YesFlag
+	keepFlags
 	Replica  string   `arg:"" help:"Replica, as id, SHARE/ZONE or SHARE/HOST."`
 	Property []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	Replace  bool     `help:"Replace all metadata instead of adding to it."`
@@ -166,6 +166,9 @@ type replicaSet struct {
 
 // Validate is called by kong after parsing. It requires at least one change.
 func (c *replicaSet) Validate() error {
+	if c.Now && c.Keep == "" {
+		return errors.New("--now needs --keep=POLICY")
+	}
 	if len(c.Property) == 0 && c.Keep == "" && !c.given() {
 		return errors.New("missing flags: --property=KEY=VALUE or --keep=POLICY")
 	}
@@ -182,7 +185,7 @@ func (c *replicaSet) Run(ctx context.Context, a *app, api *client.Client) error 
 		r, err = c.apply(ctx, api, r)
 	}
 	if err == nil && c.Keep != "" {
-		r, err = a.setKeep(ctx, r, c.Keep, c.Yes)
+		r, err = a.setKeep(ctx, r, c.Keep, c.keepFlags)
 	}
 	if err == nil && len(metadata) > 0 {
 		r, err = api.Replicas.SetReplicaMetadata(ctx, &tarnv1.SetMetadataRequest{Id: r.GetId(), Metadata: metadata, Replace: c.Replace})

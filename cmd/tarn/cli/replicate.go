@@ -119,7 +119,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	req := answer.GetRequest()
 	if answer.GetPlan() == nil {
 		fmt.Fprintf(a.stderr, "%s on %s has become share %s already\n", c.Dataset, req.GetFromHost(), answer.GetShare().GetId())
-		return answer, nil
+		return answer, c.confirmPolicy(ctx, a, answer.GetShare())
 	}
 	c.printPlan(a.stderr, req, answer.GetPlan())
 	if c.printHistoryPlan(a.stderr, req, answer.GetPlan()); c.DryRun {
@@ -129,6 +129,15 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 		return nil, err
 	}
 	return a.replicateDataset(ctx, req)
+}
+
+// confirmPolicy is confirmLoss for a share that exists already.
+func (c *replicateCmd) confirmPolicy(ctx context.Context, a *app, s *tarnv1.Share) error {
+	if c.Keep == "" {
+		return nil
+	}
+	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{extraspec.KeepKey: c.Keep}, DryRun: c.DryRun}
+	return a.confirmSpecs(ctx, req, keepFlags{YesFlag: c.YesFlag})
 }
 
 // complete takes the steps after the adoption, and waits for the access rules and the copy.
@@ -144,7 +153,7 @@ func (c *replicateCmd) complete(ctx context.Context, a *app, req *tarnv1.Replica
 		}
 	}
 	if c.KeepCopy != "" && r.GetKeep() != c.KeepCopy {
-		if _, err := a.setKeep(ctx, r, c.KeepCopy, c.Yes); err != nil {
+		if _, err := a.setKeep(ctx, r, c.KeepCopy, keepFlags{YesFlag: c.YesFlag}); err != nil {
 			return err
 		}
 	}
@@ -204,6 +213,8 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	policy, to := plan.GetKeep(), req.GetToHost()
 	copied := cmp.Or(c.KeepCopy, policy)
 	fmt.Fprintf(w, "  it keeps %s\n", policyText(policy))
+	printHistoryCosts(w, "its", plan.GetPreview().GetFinding())
+	printHistoryCosts(w, "the copy's", plan.GetPreview().GetCopy())
 	if c.offsite {
 		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeep)))
 		fmt.Fprintln(w, "  that copy may be a day behind, and is never mounted or promoted; `tarn replica set --help` has its settings")
@@ -231,6 +242,21 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		fmt.Fprintf(w, "  the copy is the dataset %s, and is mounted at %s, too\n", cmp.Or(req.GetInto(), req.GetCopy()), command.Printable(at))
 	} else if req.GetInto() != "" {
 		fmt.Fprintf(w, "  the copy is the dataset %s\n", req.GetInto())
+	}
+}
+
+// printHistoryCosts prints the snapshots that a dataset loses by its policy, and the quotas that its history fills.
+func printHistoryCosts(w io.Writer, whose string, found *tarnv1.ManageFinding) {
+	if n := found.GetExpiringSnapshots(); n > 0 {
+		fmt.Fprintf(w, "  %d of %s existing snapshots are removed, since the policy does not keep them\n", n, whose)
+	}
+	if names := found.GetQuotaDatasets(); len(names) > 0 {
+		list := strings.Join(names, ", ")
+		if more := int(found.GetQuotaCount()) - len(names); more > 0 {
+			list += fmt.Sprintf(" and %d more", more)
+		}
+		fmt.Fprintf(w, "  %s history counts towards the quota of %s, and is cut when less than a third of that is free\n", whose, list)
+		fmt.Fprintln(w, "  a refquota limits only the files: `zfs set refquota=SIZE quota=none DATASET`")
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -61,11 +62,18 @@ func (a *app) reportSilentHosts(found *tarnv1.ShareRetention) error {
 		if r.GetPreview() == nil {
 			silent++
 			fmt.Fprintf(a.stderr, "replica %s %s: %s\n", r.GetReplicaId(), r.GetHost(), r.GetError())
+		} else if r.GetError() != "" {
+			fmt.Fprintf(a.stderr, "replica %s %s: %s\n", r.GetReplicaId(), r.GetHost(), r.GetError())
+		} else if p := r.GetPreview(); p.GetMembers() > 0 {
+			fmt.Fprintf(a.stderr, "replica %s %s: with its %s, %d of %d snapshots go; only the root's are listed\n",
+				r.GetReplicaId(), r.GetHost(), command.Plural(int(p.GetMembers()), "member"), p.GetGoing(), p.GetTotal())
 		} else if n := int(r.GetPreview().GetTotal()) - len(r.GetPreview().GetSnapshots()); n > 0 {
 			fmt.Fprintf(a.stderr, "replica %s %s: the %d oldest of %d snapshots are not listed\n",
 				r.GetReplicaId(), r.GetHost(), n, r.GetPreview().GetTotal())
 		}
-		if at := r.GetPreview().GetAsOf(); at != nil && time.Since(at.AsTime()).Abs() > time.Hour {
+		if at := r.GetPreview().GetAsOf(); at != nil && at.GetSeconds() == 0 {
+			fmt.Fprintf(a.stderr, "replica %s %s: nothing is removed by age until the clocks are known to agree\n", r.GetReplicaId(), r.GetHost())
+		} else if at != nil && time.Since(at.AsTime()).Abs() > time.Hour {
 			fmt.Fprintf(a.stderr, "replica %s %s: ages are counted to %s: its clock is not believed yet\n", r.GetReplicaId(), r.GetHost(), stampText(at))
 		}
 	}

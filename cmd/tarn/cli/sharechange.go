@@ -56,6 +56,7 @@ type shareSet struct {
 	Property    []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	Replace     bool     `help:"Make --property replace all metadata instead of adding to it."`
 	specFlags
+	keepFlags
 }
 
 func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -66,6 +67,9 @@ func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
 	specs, err := c.specFlags.request()
 	if err != nil {
 		return err
+	}
+	if c.Now && specs == nil {
+		specs = &tarnv1.SetShareSpecsRequest{DryRun: c.DryRun}
 	}
 	change := c.Name != nil || c.Description != nil || c.Public != nil
 	if c.DryRun && (specs == nil || change || len(metadata) > 0 || c.Replace) {
@@ -80,7 +84,10 @@ func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
 	}
 	var s *tarnv1.Share
 	if specs != nil {
-		specs.Id = id
+		specs.Id, specs.Now = id, c.Now
+		if err := a.confirmSpecs(ctx, specs, c.keepFlags); err != nil {
+			return err
+		}
 		if s, err = a.setSpecs(ctx, specs); err != nil || c.DryRun {
 			return err
 		}

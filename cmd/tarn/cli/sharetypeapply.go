@@ -16,12 +16,16 @@ import (
 const sharesPerCall = 50
 
 type shareTypeApply struct {
+	command.YesFlag
 	Type   string `arg:"" help:"Name or id of the share type."`
 	DryRun bool   `help:"Print the changes for each share, and change nothing."`
 	Reset  bool   `help:"Also discard the extra specs that were set on individual shares."`
 }
 
 func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) error {
+	if err := c.confirm(ctx, a, api); err != nil {
+		return err
+	}
 	changes, shares, err := c.changes(ctx, a, api)
 	if err != nil && c.DryRun {
 		return err
@@ -40,6 +44,25 @@ func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) er
 			next("do what the lines above say, or keep a share as it is: tarn share set SHARE --spec KEY=VALUE")
 	}
 	return nil
+}
+
+// confirm is confirmLoss for the shares whose retention policy changes. In a dry run it only prints.
+func (c *shareTypeApply) confirm(ctx context.Context, a *app, api *client.Client) error {
+	trial := *c
+	trial.DryRun = true
+	changes, _, err := trial.changes(ctx, a, api)
+	if err != nil {
+		return err
+	}
+	meter := newMeter(a, "counting snapshots")
+	var loss historyLoss
+	for i, change := range changes {
+		if loss.addChange(ctx, a, change, false); loss.replicas > sharesPerCall {
+			meter.show(progress{text: fmt.Sprintf("%d of %d shares", i, len(changes)), fraction: float64(i) / float64(len(changes))})
+		}
+	}
+	meter.end()
+	return a.confirmLoss(ctx, loss, keepFlags{YesFlag: command.YesFlag{Yes: c.Yes || c.DryRun}})
 }
 
 // changes applies or previews the type page by page, and returns the changes and the number of its

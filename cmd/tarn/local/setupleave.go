@@ -25,20 +25,53 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	if err := c.agreeToLeave(ctx, a, pools); err != nil {
+	ending := d.askToLeave(ctx)
+	if err := c.agreeToLeave(ctx, a, pools, ending); err != nil {
 		return err
 	}
 	return c.runSteps(ctx, a, []step{
-		{"tell the cluster, if it answers", func(ctx context.Context) error { a.leaveCluster(ctx, d); return nil }},
+		{"tell the cluster, if it answers", func(ctx context.Context) (err error) {
+			if ending, err = d.endShares(ctx, ending); err == nil {
+				a.leaveCluster(ctx, d, ending)
+			}
+			return err
+		}},
 		{"stop and disable tarn's units", install.StopAll},
 		{"give the datasets back", func(ctx context.Context) error {
 			return withDeparture(ctx, pools, func(d *agent.Departure) error {
 				defer printBricks(a.Stdout, d)
+				d.Follow(ending)
 				return d.Run(ctx)
 			})
 		}},
 		{"rename the configuration to *.left; `apt purge tarn` removes the rest", retireConfig},
 	})
+}
+
+// askToLeave returns the cluster's plan for this host's shares, or nil if there is none.
+func (d daemons) askToLeave(ctx context.Context) *tarnv1.LeaveResponse {
+	if d.agent == nil || d.agent.Offsite.Enabled {
+		return nil
+	}
+	plan, _ := agent.Leave(ctx, d.agent.Defaults(), true) // leaving needs no cluster, and the plan says what that means
+	return plan
+}
+
+// endShares carries out the cluster's plan, if there is one. The agent stops first, since it would unmount a
+// share that has ended.
+func (d daemons) endShares(ctx context.Context, plan *tarnv1.LeaveResponse) (*tarnv1.LeaveResponse, error) {
+	if plan == nil {
+		return nil, nil
+	}
+	if err := install.Systemctl(ctx, "stop", install.AgentUnit); err != nil {
+		return nil, err
+	}
+	ended, err := agent.Leave(ctx, d.agent.Defaults(), false)
+	if err != nil {
+		return nil, command.Fail(command.ExitCode(err), "the cluster may not have ended this host's shares: %w", err).
+			Next("repeat the command; or stay, with `systemctl start %s`", install.AgentUnit)
+	}
+	return ended, nil
 }
 
 // pools returns the agent's pools, or all imported pools if there is no agent configuration.
@@ -65,9 +98,11 @@ func withDeparture(ctx context.Context, pools []string, use func(*agent.Departur
 
 // agreeToLeave prints the plan and asks for confirmation. It fails while programs have files open in
 // the datasets.
-func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string) error {
+func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, ending *tarnv1.LeaveResponse) error {
 	err := withDeparture(ctx, pools, func(d *agent.Departure) error {
+		d.Follow(ending)
 		printDeparture(a.Stdout, d)
+		printEnding(a.Stdout, d, ending)
 		open, err := d.OpenBy(ctx)
 		open = slices.DeleteFunc(open, func(by string) bool { return strings.Contains(by, "(glusterfsd) in ") }) // bricks stop with the agent
 		if len(open) > 0 {
@@ -78,7 +113,7 @@ func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string) err
 	if err != nil || c.DryRun {
 		return err
 	}
-	return a.Confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine. If other servers go on with its shares, what is written here stays here.")
+	return a.Confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine.")
 }
 
 func printDeparture(w io.Writer, d *agent.Departure) {
@@ -104,9 +139,23 @@ func printDeparture(w io.Writer, d *agent.Departure) {
 	}
 }
 
+// printEnding says what becomes of the shares that are active on this host.
+func printEnding(w io.Writer, d *agent.Departure, ending *tarnv1.LeaveResponse) {
+	if ending == nil && d.Serves() {
+		fmt.Fprintln(w, "no cluster can end this host's shares: if another server takes one over, both take writes, and what is written here stays here")
+	}
+	for _, s := range ending.GetShares() {
+		fmt.Fprintf(w, "share %s ends in the cluster", command.Printable(cmp.Or(s.GetName(), s.GetId())))
+		if id := s.GetCopyReplicaId(); id != "" {
+			fmt.Fprintf(w, ", and its copies stay as they are, unmounted; to go on with it elsewhere, first run `tarn replica promote %s --wait`", id)
+		}
+		fmt.Fprintln(w)
+	}
+}
+
 // leaveCluster removes this machine's node from the Raft configuration, so that the other nodes keep
 // their majority. A failure is only printed.
-func (a *App) leaveCluster(ctx context.Context, d daemons) {
+func (a *App) leaveCluster(ctx context.Context, d daemons, ended *tarnv1.LeaveResponse) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	api, err := a.API.Client()
@@ -120,6 +169,8 @@ func (a *App) leaveCluster(ctx context.Context, d daemons) {
 		}
 	}
 	switch {
+	case ended != nil && (err != nil || s.GetHostsUp()+s.GetHostsDown() > 1):
+		fmt.Fprintf(a.Stderr, "on the other servers: `tarn setup --leave`, or to go on without this one `tarn host remove %s --yes`; `tarn host orphans list` has the copies of its shares\n", d.agent.Name)
 	case err != nil:
 		fmt.Fprintln(a.Stderr, "no cluster was told; if other servers go on, `tarn status` there says what to do about this one")
 	case d.agent != nil && s.GetHostsUp()+s.GetHostsDown() > 1:

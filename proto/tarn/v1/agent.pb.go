@@ -76,6 +76,175 @@ func (Squash) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{0}
 }
 
+type LeaveRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	HostId string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	// Change nothing.
+	DryRun        bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaveRequest) Reset() {
+	*x = LeaveRequest{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaveRequest) ProtoMessage() {}
+
+func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
+func (*LeaveRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *LeaveRequest) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *LeaveRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type LeaveResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shares that end. Members of groups are not listed.
+	Shares []*EndingShare `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
+	// The host's replicas whose shares go on elsewhere. They must not take writes.
+	CopyReplicaIds []string `protobuf:"bytes,2,rep,name=copy_replica_ids,json=copyReplicaIds,proto3" json:"copy_replica_ids,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *LeaveResponse) Reset() {
+	*x = LeaveResponse{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaveResponse) ProtoMessage() {}
+
+func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
+func (*LeaveResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *LeaveResponse) GetShares() []*EndingShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+func (x *LeaveResponse) GetCopyReplicaIds() []string {
+	if x != nil {
+		return x.CopyReplicaIds
+	}
+	return nil
+}
+
+// EndingShare is a share that ends because its active host leaves.
+type EndingShare struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// A copy that could be promoted instead; empty if there is none.
+	CopyReplicaId string `protobuf:"bytes,3,opt,name=copy_replica_id,json=copyReplicaId,proto3" json:"copy_replica_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndingShare) Reset() {
+	*x = EndingShare{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndingShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndingShare) ProtoMessage() {}
+
+func (x *EndingShare) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndingShare.ProtoReflect.Descriptor instead.
+func (*EndingShare) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *EndingShare) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *EndingShare) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EndingShare) GetCopyReplicaId() string {
+	if x != nil {
+		return x.CopyReplicaId
+	}
+	return ""
+}
+
 type RegisterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Host          *Host                  `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
@@ -85,7 +254,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[0]
+	mi := &file_tarn_v1_agent_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -97,7 +266,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[0]
+	mi := &file_tarn_v1_agent_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -110,7 +279,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{0}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RegisterRequest) GetHost() *Host {
@@ -132,7 +301,7 @@ type RegisterResponse struct {
 
 func (x *RegisterResponse) Reset() {
 	*x = RegisterResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[1]
+	mi := &file_tarn_v1_agent_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -144,7 +313,7 @@ func (x *RegisterResponse) String() string {
 func (*RegisterResponse) ProtoMessage() {}
 
 func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[1]
+	mi := &file_tarn_v1_agent_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -157,7 +326,7 @@ func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterResponse.ProtoReflect.Descriptor instead.
 func (*RegisterResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{1}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RegisterResponse) GetHost() *Host {
@@ -194,7 +363,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[2]
+	mi := &file_tarn_v1_agent_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -206,7 +375,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[2]
+	mi := &file_tarn_v1_agent_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -219,7 +388,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{2}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Revocations) GetIds() []string {
@@ -253,7 +422,7 @@ type AssignmentsRequest struct {
 
 func (x *AssignmentsRequest) Reset() {
 	*x = AssignmentsRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[3]
+	mi := &file_tarn_v1_agent_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -265,7 +434,7 @@ func (x *AssignmentsRequest) String() string {
 func (*AssignmentsRequest) ProtoMessage() {}
 
 func (x *AssignmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[3]
+	mi := &file_tarn_v1_agent_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -278,7 +447,7 @@ func (x *AssignmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignmentsRequest.ProtoReflect.Descriptor instead.
 func (*AssignmentsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AssignmentsRequest) GetHostId() string {
@@ -335,7 +504,7 @@ type AssignmentsResponse struct {
 
 func (x *AssignmentsResponse) Reset() {
 	*x = AssignmentsResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[4]
+	mi := &file_tarn_v1_agent_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -347,7 +516,7 @@ func (x *AssignmentsResponse) String() string {
 func (*AssignmentsResponse) ProtoMessage() {}
 
 func (x *AssignmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[4]
+	mi := &file_tarn_v1_agent_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -360,7 +529,7 @@ func (x *AssignmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignmentsResponse.ProtoReflect.Descriptor instead.
 func (*AssignmentsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AssignmentsResponse) GetRevision() uint64 {
@@ -494,14 +663,18 @@ type Assignment struct {
 	Container     string `protobuf:"bytes,333,opt,name=container,proto3" json:"container,omitempty"`
 	WantedDataset string `protobuf:"bytes,334,opt,name=wanted_dataset,json=wantedDataset,proto3" json:"wanted_dataset,omitempty"`
 	// The settings of an off-site replica, without synced_at.
-	Offsite       *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Offsite *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// See Replica.keeps_earlier.
+	KeepsEarlier bool `protobuf:"varint,350,opt,name=keeps_earlier,json=keepsEarlier,proto3" json:"keeps_earlier,omitempty"`
+	// The end of the grace period after keeps_earlier.
+	KeepsEarlierUntil *timestamppb.Timestamp `protobuf:"bytes,351,opt,name=keeps_earlier_until,json=keepsEarlierUntil,proto3" json:"keeps_earlier_until,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[5]
+	mi := &file_tarn_v1_agent_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -513,7 +686,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[5]
+	mi := &file_tarn_v1_agent_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -526,7 +699,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Assignment) GetReplicaId() string {
@@ -837,6 +1010,20 @@ func (x *Assignment) GetOffsite() *Offsite {
 	return nil
 }
 
+func (x *Assignment) GetKeepsEarlier() bool {
+	if x != nil {
+		return x.KeepsEarlier
+	}
+	return false
+}
+
+func (x *Assignment) GetKeepsEarlierUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.KeepsEarlierUntil
+	}
+	return nil
+}
+
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
 // per revision.
 type RootDirectory struct {
@@ -853,7 +1040,7 @@ type RootDirectory struct {
 
 func (x *RootDirectory) Reset() {
 	*x = RootDirectory{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[6]
+	mi := &file_tarn_v1_agent_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +1052,7 @@ func (x *RootDirectory) String() string {
 func (*RootDirectory) ProtoMessage() {}
 
 func (x *RootDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[6]
+	mi := &file_tarn_v1_agent_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +1065,7 @@ func (x *RootDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootDirectory.ProtoReflect.Descriptor instead.
 func (*RootDirectory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RootDirectory) GetRevision() uint64 {
@@ -921,7 +1108,7 @@ type Source struct {
 
 func (x *Source) Reset() {
 	*x = Source{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[7]
+	mi := &file_tarn_v1_agent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1120,7 @@ func (x *Source) String() string {
 func (*Source) ProtoMessage() {}
 
 func (x *Source) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[7]
+	mi := &file_tarn_v1_agent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1133,7 @@ func (x *Source) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Source.ProtoReflect.Descriptor instead.
 func (*Source) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Source) GetReplicaId() string {
@@ -992,7 +1179,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[8]
+	mi := &file_tarn_v1_agent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1004,7 +1191,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[8]
+	mi := &file_tarn_v1_agent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1017,7 +1204,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Peer) GetReplicaId() string {
@@ -1085,7 +1272,7 @@ type CloneSource struct {
 
 func (x *CloneSource) Reset() {
 	*x = CloneSource{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	mi := &file_tarn_v1_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1097,7 +1284,7 @@ func (x *CloneSource) String() string {
 func (*CloneSource) ProtoMessage() {}
 
 func (x *CloneSource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	mi := &file_tarn_v1_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1110,7 +1297,7 @@ func (x *CloneSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneSource.ProtoReflect.Descriptor instead.
 func (*CloneSource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CloneSource) GetShareId() string {
@@ -1160,7 +1347,7 @@ type WantedSnapshot struct {
 
 func (x *WantedSnapshot) Reset() {
 	*x = WantedSnapshot{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[10]
+	mi := &file_tarn_v1_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1359,7 @@ func (x *WantedSnapshot) String() string {
 func (*WantedSnapshot) ProtoMessage() {}
 
 func (x *WantedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[10]
+	mi := &file_tarn_v1_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1372,7 @@ func (x *WantedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedSnapshot.ProtoReflect.Descriptor instead.
 func (*WantedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WantedSnapshot) GetSnapshotId() string {
@@ -1262,7 +1449,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[11]
+	mi := &file_tarn_v1_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1461,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[11]
+	mi := &file_tarn_v1_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1474,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Exports) GetRevision() uint64 {
@@ -1380,7 +1567,7 @@ type ExportRule struct {
 
 func (x *ExportRule) Reset() {
 	*x = ExportRule{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[12]
+	mi := &file_tarn_v1_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1392,7 +1579,7 @@ func (x *ExportRule) String() string {
 func (*ExportRule) ProtoMessage() {}
 
 func (x *ExportRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[12]
+	mi := &file_tarn_v1_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1405,7 +1592,7 @@ func (x *ExportRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportRule.ProtoReflect.Descriptor instead.
 func (*ExportRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExportRule) GetAccessRuleId() string {
@@ -1439,7 +1626,7 @@ type ReplicationOptions struct {
 
 func (x *ReplicationOptions) Reset() {
 	*x = ReplicationOptions{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[13]
+	mi := &file_tarn_v1_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +1638,7 @@ func (x *ReplicationOptions) String() string {
 func (*ReplicationOptions) ProtoMessage() {}
 
 func (x *ReplicationOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[13]
+	mi := &file_tarn_v1_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +1651,7 @@ func (x *ReplicationOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicationOptions.ProtoReflect.Descriptor instead.
 func (*ReplicationOptions) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicationOptions) GetRateLimit() int64 {
@@ -1525,7 +1712,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[14]
+	mi := &file_tarn_v1_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1724,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[14]
+	mi := &file_tarn_v1_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1737,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReportRequest) GetHostId() string {
@@ -1721,14 +1908,19 @@ type ReportResponse struct {
 	Revocations *Revocations `protobuf:"bytes,61,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	// Client connections that the owners of this host's secondaries have reported. Only in response to a
 	// full report.
-	Connections   []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Connections []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
+	// The leader's time. Unset if the leader is too old to compare clocks.
+	SentAt *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
+	// A host that has a share in common with this one has a clock that differs by more than a day. Unset if the
+	// leader has not compared them.
+	PeerClockDiffers *bool `protobuf:"varint,351,opt,name=peer_clock_differs,json=peerClockDiffers,proto3,oneof" json:"peer_clock_differs,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[15]
+	mi := &file_tarn_v1_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +1932,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[15]
+	mi := &file_tarn_v1_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +1945,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReportResponse) GetWantFull() bool {
@@ -1791,6 +1983,20 @@ func (x *ReportResponse) GetConnections() []*Connections {
 	return nil
 }
 
+func (x *ReportResponse) GetSentAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SentAt
+	}
+	return nil
+}
+
+func (x *ReportResponse) GetPeerClockDiffers() bool {
+	if x != nil && x.PeerClockDiffers != nil {
+		return *x.PeerClockDiffers
+	}
+	return false
+}
+
 // Inquiry is a question from the leader to one host. Answering changes nothing on the host, and
 // neither question nor answer is written to the Raft log.
 type Inquiry struct {
@@ -1810,7 +2016,7 @@ type Inquiry struct {
 
 func (x *Inquiry) Reset() {
 	*x = Inquiry{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[16]
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +2028,7 @@ func (x *Inquiry) String() string {
 func (*Inquiry) ProtoMessage() {}
 
 func (x *Inquiry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[16]
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +2041,7 @@ func (x *Inquiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inquiry.ProtoReflect.Descriptor instead.
 func (*Inquiry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Inquiry) GetId() string {
@@ -1951,7 +2157,7 @@ type InquiryAnswer struct {
 
 func (x *InquiryAnswer) Reset() {
 	*x = InquiryAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[17]
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2169,7 @@ func (x *InquiryAnswer) String() string {
 func (*InquiryAnswer) ProtoMessage() {}
 
 func (x *InquiryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[17]
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2182,7 @@ func (x *InquiryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InquiryAnswer.ProtoReflect.Descriptor instead.
 func (*InquiryAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *InquiryAnswer) GetId() string {
@@ -2081,16 +2287,21 @@ func (*InquiryAnswer_History) isInquiryAnswer_Answer() {}
 
 // RetentionQuestion asks which snapshots retention would keep and remove under the policy keep.
 type RetentionQuestion struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ReplicaId     string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	Keep          *KeepPolicy            `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	Keep      *KeepPolicy            `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	// keep is not the policy in force, but would replace it.
+	Tried bool `protobuf:"varint,350,opt,name=tried,proto3" json:"tried,omitempty"`
+	// The replicas of a group's members, whose snapshots are to be counted too. Unless tried is set, each has its
+	// own policy.
+	MemberReplicaIds []string `protobuf:"bytes,351,rep,name=member_replica_ids,json=memberReplicaIds,proto3" json:"member_replica_ids,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[18]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2102,7 +2313,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[18]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2115,7 +2326,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RetentionQuestion) GetReplicaId() string {
@@ -2132,20 +2343,36 @@ func (x *RetentionQuestion) GetKeep() *KeepPolicy {
 	return nil
 }
 
+func (x *RetentionQuestion) GetTried() bool {
+	if x != nil {
+		return x.Tried
+	}
+	return false
+}
+
+func (x *RetentionQuestion) GetMemberReplicaIds() []string {
+	if x != nil {
+		return x.MemberReplicaIds
+	}
+	return nil
+}
+
 // HistoryQuestion asks for the states (snapshots) that a replica has.
 type HistoryQuestion struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	// If set, the answer contains the newest state at or before this time, or else the oldest state.
 	// Retention spares that state for some minutes, because a command that uses it may follow.
-	At            *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	// The leader's time, by which misdated snapshots are recognized.
+	Now           *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryQuestion) Reset() {
 	*x = HistoryQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2384,7 @@ func (x *HistoryQuestion) String() string {
 func (*HistoryQuestion) ProtoMessage() {}
 
 func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2397,7 @@ func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryQuestion.ProtoReflect.Descriptor instead.
 func (*HistoryQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *HistoryQuestion) GetReplicaId() string {
@@ -2187,6 +2414,13 @@ func (x *HistoryQuestion) GetAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *HistoryQuestion) GetNow() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
 type HistoryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Oldest first, with guid, name, taken_at, changed_bytes and maker. The oldest are left out when
@@ -2199,7 +2433,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2211,7 +2445,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2224,7 +2458,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *HistoryAnswer) GetStates() []*HistoryState {
@@ -2251,7 +2485,7 @@ type DivergentQuestion struct {
 
 func (x *DivergentQuestion) Reset() {
 	*x = DivergentQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2497,7 @@ func (x *DivergentQuestion) String() string {
 func (*DivergentQuestion) ProtoMessage() {}
 
 func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2510,7 @@ func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentQuestion.ProtoReflect.Descriptor instead.
 func (*DivergentQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DivergentQuestion) GetGuid() uint64 {
@@ -2308,14 +2542,16 @@ type ManageQuestion struct {
 	// The dataset is to be created, as a copy in place: the answer has only an obstacle, or none.
 	Create bool `protobuf:"varint,322,opt,name=create,proto3" json:"create,omitempty"`
 	// The dataset is the root of a tree.
-	Tree          *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
+	Tree *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
+	// The policy for ManageFinding.expiring_snapshots.
+	Keep          *KeepPolicy `protobuf:"bytes,350,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ManageQuestion) Reset() {
 	*x = ManageQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2327,7 +2563,7 @@ func (x *ManageQuestion) String() string {
 func (*ManageQuestion) ProtoMessage() {}
 
 func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2340,7 +2576,7 @@ func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageQuestion.ProtoReflect.Descriptor instead.
 func (*ManageQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ManageQuestion) GetDataset() string {
@@ -2413,6 +2649,13 @@ func (x *ManageQuestion) GetTree() *Tree {
 	return nil
 }
 
+func (x *ManageQuestion) GetKeep() *KeepPolicy {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
 // BaseQuestion asks from which incremental base this replica could update a copy that has the given
 // snapshots.
 type BaseQuestion struct {
@@ -2426,7 +2669,7 @@ type BaseQuestion struct {
 
 func (x *BaseQuestion) Reset() {
 	*x = BaseQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2438,7 +2681,7 @@ func (x *BaseQuestion) String() string {
 func (*BaseQuestion) ProtoMessage() {}
 
 func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,7 +2694,7 @@ func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseQuestion.ProtoReflect.Descriptor instead.
 func (*BaseQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BaseQuestion) GetReplicaId() string {
@@ -2480,7 +2723,7 @@ type PurgeReport struct {
 
 func (x *PurgeReport) Reset() {
 	*x = PurgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2735,7 @@ func (x *PurgeReport) String() string {
 func (*PurgeReport) ProtoMessage() {}
 
 func (x *PurgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2748,7 @@ func (x *PurgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeReport.ProtoReflect.Descriptor instead.
 func (*PurgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PurgeReport) GetGuid() uint64 {
@@ -2535,13 +2778,15 @@ type PoolReport struct {
 	TotalCapacityGib float64                `protobuf:"fixed64,2,opt,name=total_capacity_gib,json=totalCapacityGib,proto3" json:"total_capacity_gib,omitempty"`
 	FreeCapacityGib  float64                `protobuf:"fixed64,3,opt,name=free_capacity_gib,json=freeCapacityGib,proto3" json:"free_capacity_gib,omitempty"`
 	Health           string                 `protobuf:"bytes,4,opt,name=health,proto3" json:"health,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The places in this pool that stay short of space because of snapshots that may not be removed; at most 20.
+	Shortages     []*SpaceShortage `protobuf:"bytes,350,rep,name=shortages,proto3" json:"shortages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PoolReport) Reset() {
 	*x = PoolReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2798,7 @@ func (x *PoolReport) String() string {
 func (*PoolReport) ProtoMessage() {}
 
 func (x *PoolReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2811,7 @@ func (x *PoolReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolReport.ProtoReflect.Descriptor instead.
 func (*PoolReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PoolReport) GetName() string {
@@ -2595,6 +2840,75 @@ func (x *PoolReport) GetHealth() string {
 		return x.Health
 	}
 	return ""
+}
+
+func (x *PoolReport) GetShortages() []*SpaceShortage {
+	if x != nil {
+		return x.Shortages
+	}
+	return nil
+}
+
+// SpaceShortage is a pool, or a dataset with a quota, that has active replicas and less free space than its reserve.
+type SpaceShortage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The dataset with the quota; empty for the pool.
+	Dataset       string `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	FreeBytes     int64  `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	SnapshotBytes int64  `protobuf:"varint,3,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpaceShortage) Reset() {
+	*x = SpaceShortage{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpaceShortage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpaceShortage) ProtoMessage() {}
+
+func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpaceShortage.ProtoReflect.Descriptor instead.
+func (*SpaceShortage) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *SpaceShortage) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *SpaceShortage) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *SpaceShortage) GetSnapshotBytes() int64 {
+	if x != nil {
+		return x.SnapshotBytes
+	}
+	return 0
 }
 
 type ReplicaReport struct {
@@ -2668,7 +2982,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +2994,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +3007,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReplicaReport) GetReplicaId() string {
@@ -2994,7 +3308,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3320,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3333,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MirrorReport) GetRevision() uint64 {
@@ -3086,7 +3400,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3412,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +3425,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Backlog) GetReplicaId() string {
@@ -3147,15 +3461,21 @@ type EarlyPruning struct {
 	// States that were kept only to be sent to another replica, which now will not get them.
 	Awaited int32 `protobuf:"varint,4,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	// When the oldest and the newest of them were taken.
-	Oldest        *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	Newest        *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=newest,proto3" json:"newest,omitempty"`
+	Oldest *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Newest *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=newest,proto3" json:"newest,omitempty"`
+	// States that only a former policy kept.
+	Former int32 `protobuf:"varint,350,opt,name=former,proto3" json:"former,omitempty"`
+	// The dataset whose quota was short; empty for the pool.
+	QuotaDataset string `protobuf:"bytes,351,opt,name=quota_dataset,json=quotaDataset,proto3" json:"quota_dataset,omitempty"`
+	// States that this copy left out, because it had room only for a newer one.
+	Skipped       int32 `protobuf:"varint,352,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EarlyPruning) Reset() {
 	*x = EarlyPruning{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3487,7 @@ func (x *EarlyPruning) String() string {
 func (*EarlyPruning) ProtoMessage() {}
 
 func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3500,7 @@ func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
 func (*EarlyPruning) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
@@ -3225,6 +3545,27 @@ func (x *EarlyPruning) GetNewest() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *EarlyPruning) GetFormer() int32 {
+	if x != nil {
+		return x.Former
+	}
+	return 0
+}
+
+func (x *EarlyPruning) GetQuotaDataset() string {
+	if x != nil {
+		return x.QuotaDataset
+	}
+	return ""
+}
+
+func (x *EarlyPruning) GetSkipped() int32 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
 // InUse lists the processes that prevent a replica from being unmounted.
 type InUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3240,7 +3581,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3593,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3606,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *InUse) GetOpId() string {
@@ -3302,7 +3643,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3314,7 +3655,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3327,7 +3668,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -3375,7 +3716,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3728,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3741,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -3467,7 +3808,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3820,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3833,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -3541,7 +3882,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3894,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3907,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -3620,7 +3961,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3632,7 +3973,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3645,7 +3986,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -3704,7 +4045,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +4057,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3729,7 +4070,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -3803,7 +4144,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +4156,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +4169,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Endpoint) GetId() string {
@@ -3907,7 +4248,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4260,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4273,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Connections) GetShareId() string {
@@ -3960,7 +4301,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3972,7 +4313,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3985,7 +4326,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Place) GetDataset() string {
@@ -4006,7 +4347,17 @@ var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\"4\n" +
+	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\"@\n" +
+	"\fLeaveRequest\x12\x17\n" +
+	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"g\n" +
+	"\rLeaveResponse\x12,\n" +
+	"\x06shares\x18\x01 \x03(\v2\x14.tarn.v1.EndingShareR\x06shares\x12(\n" +
+	"\x10copy_replica_ids\x18\x02 \x03(\tR\x0ecopyReplicaIds\"Y\n" +
+	"\vEndingShare\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12&\n" +
+	"\x0fcopy_replica_id\x18\x03 \x01(\tR\rcopyReplicaId\"4\n" +
 	"\x0fRegisterRequest\x12!\n" +
 	"\x04host\x18\x01 \x01(\v2\r.tarn.v1.HostR\x04host\"\x8c\x01\n" +
 	"\x10RegisterResponse\x12!\n" +
@@ -4029,7 +4380,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xfd\f\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xf0\r\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -4082,7 +4433,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04tree\x18\xcc\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12\x1d\n" +
 	"\tcontainer\x18\xcd\x02 \x01(\tR\tcontainer\x12&\n" +
 	"\x0ewanted_dataset\x18\xce\x02 \x01(\tR\rwantedDataset\x12+\n" +
-	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"c\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x12$\n" +
+	"\rkeeps_earlier\x18\xde\x02 \x01(\bR\fkeepsEarlier\x12K\n" +
+	"\x13keeps_earlier_until\x18\xdf\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x11keepsEarlierUntil\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -4161,13 +4514,16 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x13certificate_ends_at\x18\xf1\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x127\n" +
 	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
 	"\vheld_orders\x18\xd4\x02 \x03(\v2\x12.tarn.v1.HeldOrderR\n" +
-	"heldOrders\"\xfd\x01\n" +
+	"heldOrders\"\xfe\x02\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
 	"\x06gossip\x18< \x01(\v2\x15.tarn.v1.GossipOrdersR\x06gossip\x126\n" +
 	"\vrevocations\x18= \x01(\v2\x14.tarn.v1.RevocationsR\vrevocations\x127\n" +
-	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\"\xb3\x02\n" +
+	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
+	"\asent_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x122\n" +
+	"\x12peer_clock_differs\x18\xdf\x02 \x01(\bH\x00R\x10peerClockDiffers\x88\x01\x01B\x15\n" +
+	"\x13_peer_clock_differs\"\xb3\x02\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -4187,20 +4543,23 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06manage\x18\f \x01(\v2\x16.tarn.v1.ManageFindingH\x00R\x06manage\x12*\n" +
 	"\x04base\x18\r \x01(\v2\x14.tarn.v1.BaseFindingH\x00R\x04base\x122\n" +
 	"\ahistory\x18\x0e \x01(\v2\x16.tarn.v1.HistoryAnswerH\x00R\ahistoryB\b\n" +
-	"\x06answer\"[\n" +
+	"\x06answer\"\xa1\x01\n" +
 	"\x11RetentionQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12'\n" +
-	"\x04keep\x18\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\"\\\n" +
+	"\x04keep\x18\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12\x15\n" +
+	"\x05tried\x18\xde\x02 \x01(\bR\x05tried\x12-\n" +
+	"\x12member_replica_ids\x18\xdf\x02 \x03(\tR\x10memberReplicaIds\"\x8b\x01\n" +
 	"\x0fHistoryQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12*\n" +
-	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"T\n" +
+	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12-\n" +
+	"\x03now\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\"T\n" +
 	"\rHistoryAnswer\x12-\n" +
 	"\x06states\x18\x01 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xad\x02\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xd7\x02\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
@@ -4211,7 +4570,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
 	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12\x17\n" +
 	"\x06create\x18\xc2\x02 \x01(\bR\x06create\x12\"\n" +
-	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\"A\n" +
+	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12(\n" +
+	"\x04keep\x18\xde\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -4219,13 +4579,19 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vPurgeReport\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04gone\x18\x02 \x01(\bR\x04gone\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x92\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xc9\x01\n" +
 	"\n" +
 	"PoolReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x12total_capacity_gib\x18\x02 \x01(\x01R\x10totalCapacityGib\x12*\n" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
-	"\x06health\x18\x04 \x01(\tR\x06health\"\x88\r\n" +
+	"\x06health\x18\x04 \x01(\tR\x06health\x125\n" +
+	"\tshortages\x18\xde\x02 \x03(\v2\x16.tarn.v1.SpaceShortageR\tshortages\"o\n" +
+	"\rSpaceShortage\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x88\r\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -4287,14 +4653,17 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12+\n" +
-	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xec\x01\n" +
+	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xc6\x02\n" +
 	"\fEarlyPruning\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06recent\x18\x02 \x01(\x05R\x06recent\x12\x16\n" +
 	"\x06copied\x18\x03 \x01(\x05R\x06copied\x12\x18\n" +
 	"\aawaited\x18\x04 \x01(\x05R\aawaited\x122\n" +
 	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +
-	"\x06newest\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06newest\"H\n" +
+	"\x06newest\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06newest\x12\x17\n" +
+	"\x06former\x18\xde\x02 \x01(\x05R\x06former\x12$\n" +
+	"\rquota_dataset\x18\xdf\x02 \x01(\tR\fquotaDataset\x12\x19\n" +
+	"\askipped\x18\xe0\x02 \x01(\x05R\askipped\"H\n" +
 	"\x05InUse\x12\x13\n" +
 	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x1a\n" +
 	"\bstopping\x18\x02 \x01(\bR\bstopping\x12\x0e\n" +
@@ -4364,13 +4733,14 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
 	"\vSQUASH_ROOT\x10\x02\x12\x0e\n" +
 	"\n" +
-	"SQUASH_ALL\x10\x032\x9b\x02\n" +
+	"SQUASH_ALL\x10\x032\xd3\x02\n" +
 	"\fAgentService\x12?\n" +
 	"\bRegister\x12\x18.tarn.v1.RegisterRequest\x1a\x19.tarn.v1.RegisterResponse\x12H\n" +
 	"\vAssignments\x12\x1b.tarn.v1.AssignmentsRequest\x1a\x1c.tarn.v1.AssignmentsResponse\x129\n" +
 	"\x06Report\x12\x16.tarn.v1.ReportRequest\x1a\x17.tarn.v1.ReportResponse\x12E\n" +
 	"\n" +
-	"RenewLease\x12\x1a.tarn.v1.RenewLeaseRequest\x1a\x1b.tarn.v1.RenewLeaseResponseB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"RenewLease\x12\x1a.tarn.v1.RenewLeaseRequest\x1a\x1b.tarn.v1.RenewLeaseResponse\x126\n" +
+	"\x05Leave\x12\x15.tarn.v1.LeaveRequest\x1a\x16.tarn.v1.LeaveResponseB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_agent_proto_rawDescOnce sync.Once
@@ -4385,185 +4755,197 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(Squash)(0),                   // 0: tarn.v1.Squash
-	(*RegisterRequest)(nil),       // 1: tarn.v1.RegisterRequest
-	(*RegisterResponse)(nil),      // 2: tarn.v1.RegisterResponse
-	(*Revocations)(nil),           // 3: tarn.v1.Revocations
-	(*AssignmentsRequest)(nil),    // 4: tarn.v1.AssignmentsRequest
-	(*AssignmentsResponse)(nil),   // 5: tarn.v1.AssignmentsResponse
-	(*Assignment)(nil),            // 6: tarn.v1.Assignment
-	(*RootDirectory)(nil),         // 7: tarn.v1.RootDirectory
-	(*Source)(nil),                // 8: tarn.v1.Source
-	(*Peer)(nil),                  // 9: tarn.v1.Peer
-	(*CloneSource)(nil),           // 10: tarn.v1.CloneSource
-	(*WantedSnapshot)(nil),        // 11: tarn.v1.WantedSnapshot
-	(*Exports)(nil),               // 12: tarn.v1.Exports
-	(*ExportRule)(nil),            // 13: tarn.v1.ExportRule
-	(*ReplicationOptions)(nil),    // 14: tarn.v1.ReplicationOptions
-	(*ReportRequest)(nil),         // 15: tarn.v1.ReportRequest
-	(*ReportResponse)(nil),        // 16: tarn.v1.ReportResponse
-	(*Inquiry)(nil),               // 17: tarn.v1.Inquiry
-	(*InquiryAnswer)(nil),         // 18: tarn.v1.InquiryAnswer
-	(*RetentionQuestion)(nil),     // 19: tarn.v1.RetentionQuestion
-	(*HistoryQuestion)(nil),       // 20: tarn.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),         // 21: tarn.v1.HistoryAnswer
-	(*DivergentQuestion)(nil),     // 22: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 23: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 24: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 25: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 26: tarn.v1.PoolReport
-	(*ReplicaReport)(nil),         // 27: tarn.v1.ReplicaReport
-	(*MirrorReport)(nil),          // 28: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 29: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 30: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 31: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 32: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 33: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 34: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 35: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 36: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 37: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 38: tarn.v1.Endpoint
-	(*Connections)(nil),           // 39: tarn.v1.Connections
-	(*Place)(nil),                 // 40: tarn.v1.Place
-	(*Host)(nil),                  // 41: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 42: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 43: tarn.v1.PurgeOrder
-	(Role)(0),                     // 44: tarn.v1.Role
-	(*LineageEntry)(nil),          // 45: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 46: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 47: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 48: tarn.v1.Mirror
-	(*Tree)(nil),                  // 49: tarn.v1.Tree
-	(*Offsite)(nil),               // 50: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 51: google.protobuf.Timestamp
-	(AccessLevel)(0),              // 52: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 53: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 54: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 55: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 56: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 57: tarn.v1.HeldOrder
-	(*GossipOrders)(nil),          // 58: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 59: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 60: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 61: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 62: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 63: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 64: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 65: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 66: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 67: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 68: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 69: tarn.v1.TreeSurvey
+	(*LeaveRequest)(nil),          // 1: tarn.v1.LeaveRequest
+	(*LeaveResponse)(nil),         // 2: tarn.v1.LeaveResponse
+	(*EndingShare)(nil),           // 3: tarn.v1.EndingShare
+	(*RegisterRequest)(nil),       // 4: tarn.v1.RegisterRequest
+	(*RegisterResponse)(nil),      // 5: tarn.v1.RegisterResponse
+	(*Revocations)(nil),           // 6: tarn.v1.Revocations
+	(*AssignmentsRequest)(nil),    // 7: tarn.v1.AssignmentsRequest
+	(*AssignmentsResponse)(nil),   // 8: tarn.v1.AssignmentsResponse
+	(*Assignment)(nil),            // 9: tarn.v1.Assignment
+	(*RootDirectory)(nil),         // 10: tarn.v1.RootDirectory
+	(*Source)(nil),                // 11: tarn.v1.Source
+	(*Peer)(nil),                  // 12: tarn.v1.Peer
+	(*CloneSource)(nil),           // 13: tarn.v1.CloneSource
+	(*WantedSnapshot)(nil),        // 14: tarn.v1.WantedSnapshot
+	(*Exports)(nil),               // 15: tarn.v1.Exports
+	(*ExportRule)(nil),            // 16: tarn.v1.ExportRule
+	(*ReplicationOptions)(nil),    // 17: tarn.v1.ReplicationOptions
+	(*ReportRequest)(nil),         // 18: tarn.v1.ReportRequest
+	(*ReportResponse)(nil),        // 19: tarn.v1.ReportResponse
+	(*Inquiry)(nil),               // 20: tarn.v1.Inquiry
+	(*InquiryAnswer)(nil),         // 21: tarn.v1.InquiryAnswer
+	(*RetentionQuestion)(nil),     // 22: tarn.v1.RetentionQuestion
+	(*HistoryQuestion)(nil),       // 23: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 24: tarn.v1.HistoryAnswer
+	(*DivergentQuestion)(nil),     // 25: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 26: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 27: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 28: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 29: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 30: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 31: tarn.v1.ReplicaReport
+	(*MirrorReport)(nil),          // 32: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 33: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 34: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 35: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 36: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 37: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 38: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 39: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 40: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 41: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 42: tarn.v1.Endpoint
+	(*Connections)(nil),           // 43: tarn.v1.Connections
+	(*Place)(nil),                 // 44: tarn.v1.Place
+	(*Host)(nil),                  // 45: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 47: tarn.v1.PurgeOrder
+	(Role)(0),                     // 48: tarn.v1.Role
+	(*LineageEntry)(nil),          // 49: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 50: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 51: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 52: tarn.v1.Mirror
+	(*Tree)(nil),                  // 53: tarn.v1.Tree
+	(*Offsite)(nil),               // 54: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 55: google.protobuf.Timestamp
+	(AccessLevel)(0),              // 56: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 57: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 58: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 59: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 60: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 61: tarn.v1.HeldOrder
+	(*GossipOrders)(nil),          // 62: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 63: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 64: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 65: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 66: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 67: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 68: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 69: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 70: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 71: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 72: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 73: tarn.v1.TreeSurvey
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	41, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	41, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
-	3,  // 2: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	42, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
-	6,  // 4: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	43, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	44, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
-	8,  // 7: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
-	9,  // 8: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
-	11, // 9: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
-	11, // 10: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
-	12, // 11: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	42, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	42, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
-	14, // 14: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	45, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
-	10, // 16: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	46, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	47, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
-	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	48, // 20: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	49, // 21: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	50, // 22: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	47, // 23: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	51, // 24: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	8,  // 25: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	13, // 26: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	0,  // 27: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	38, // 28: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	38, // 29: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	52, // 30: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	27, // 31: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	26, // 32: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	53, // 33: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	18, // 34: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	54, // 35: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	55, // 36: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	25, // 37: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	56, // 38: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	51, // 39: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	51, // 40: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	39, // 41: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	57, // 42: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	17, // 43: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	58, // 44: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 45: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	39, // 46: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	19, // 47: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	22, // 48: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	23, // 49: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	24, // 50: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	20, // 51: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	59, // 52: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	60, // 53: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	61, // 54: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	62, // 55: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	21, // 56: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	47, // 57: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	51, // 58: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	63, // 59: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	49, // 60: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	44, // 61: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	51, // 62: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	42, // 63: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	64, // 64: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	32, // 65: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	65, // 66: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	33, // 67: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	66, // 68: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	34, // 69: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	34, // 70: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	54, // 71: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	67, // 72: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	31, // 73: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	68, // 74: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	30, // 75: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	28, // 76: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	40, // 77: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	69, // 78: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	29, // 79: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	42, // 80: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	51, // 81: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	51, // 82: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	51, // 83: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	51, // 84: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	51, // 85: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	36, // 86: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	36, // 87: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	36, // 88: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	42, // 89: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	42, // 90: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	42, // 91: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	1,  // 92: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 93: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 94: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	35, // 95: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 96: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 97: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 98: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	37, // 99: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	96, // [96:100] is the sub-list for method output_type
-	92, // [92:96] is the sub-list for method input_type
-	92, // [92:92] is the sub-list for extension type_name
-	92, // [92:92] is the sub-list for extension extendee
-	0,  // [0:92] is the sub-list for field type_name
+	3,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
+	45,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	45,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	6,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
+	46,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	9,   // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
+	47,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	48,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	11,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
+	12,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
+	14,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
+	14,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
+	15,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
+	46,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	46,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	17,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
+	49,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	13,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
+	50,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	51,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	10,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
+	52,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	53,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	54,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	55,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	51,  // 25: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	55,  // 26: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	11,  // 27: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	16,  // 28: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	0,   // 29: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	42,  // 30: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	42,  // 31: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	56,  // 32: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	31,  // 33: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	29,  // 34: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	57,  // 35: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 36: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	58,  // 37: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	59,  // 38: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	28,  // 39: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	60,  // 40: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	55,  // 41: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	55,  // 42: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	43,  // 43: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	61,  // 44: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	20,  // 45: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	62,  // 46: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	6,   // 47: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	43,  // 48: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	55,  // 49: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	22,  // 50: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	25,  // 51: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	26,  // 52: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	27,  // 53: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	23,  // 54: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	63,  // 55: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	64,  // 56: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	65,  // 57: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	66,  // 58: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	24,  // 59: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	51,  // 60: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	55,  // 61: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	55,  // 62: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	67,  // 63: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	53,  // 64: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	51,  // 65: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	30,  // 66: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	48,  // 67: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	55,  // 68: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	46,  // 69: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	68,  // 70: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	36,  // 71: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	69,  // 72: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	37,  // 73: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	70,  // 74: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	38,  // 75: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	38,  // 76: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	58,  // 77: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	71,  // 78: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	35,  // 79: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	72,  // 80: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	34,  // 81: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	32,  // 82: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	44,  // 83: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	73,  // 84: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	33,  // 85: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	46,  // 86: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	55,  // 87: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	55,  // 88: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	55,  // 89: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	55,  // 90: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	55,  // 91: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	40,  // 92: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	40,  // 93: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	40,  // 94: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	46,  // 95: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	46,  // 96: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	46,  // 97: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	4,   // 98: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	7,   // 99: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	18,  // 100: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	39,  // 101: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	1,   // 102: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	5,   // 103: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	8,   // 104: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	19,  // 105: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	41,  // 106: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	2,   // 107: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	103, // [103:108] is the sub-list for method output_type
+	98,  // [98:103] is the sub-list for method input_type
+	98,  // [98:98] is the sub-list for extension type_name
+	98,  // [98:98] is the sub-list for extension extendee
+	0,   // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -4573,28 +4955,29 @@ func file_tarn_v1_agent_proto_init() {
 	}
 	file_tarn_v1_gossip_proto_init()
 	file_tarn_v1_types_proto_init()
-	file_tarn_v1_agent_proto_msgTypes[16].OneofWrappers = []any{
+	file_tarn_v1_agent_proto_msgTypes[18].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[19].OneofWrappers = []any{
 		(*Inquiry_Retention)(nil),
 		(*Inquiry_Divergent)(nil),
 		(*Inquiry_Manage)(nil),
 		(*Inquiry_Base)(nil),
 		(*Inquiry_History)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[17].OneofWrappers = []any{
+	file_tarn_v1_agent_proto_msgTypes[20].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
 		(*InquiryAnswer_Divergent)(nil),
 		(*InquiryAnswer_Manage)(nil),
 		(*InquiryAnswer_Base)(nil),
 		(*InquiryAnswer_History)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[31].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   40,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,8 @@ const (
 	ReceiverKind_RECEIVER_KIND_NTFY        ReceiverKind = 3
 	// Gets no messages, but a request each minute while no problem is critical.
 	ReceiverKind_RECEIVER_KIND_HEARTBEAT ReceiverKind = 4
+	// An incoming webhook of Mattermost or Slack, which gets only the text.
+	ReceiverKind_RECEIVER_KIND_CHAT ReceiverKind = 5
 )
 
 // Enum value maps for ReceiverKind.
@@ -41,6 +43,7 @@ var (
 		2: "RECEIVER_KIND_WEBHOOK",
 		3: "RECEIVER_KIND_NTFY",
 		4: "RECEIVER_KIND_HEARTBEAT",
+		5: "RECEIVER_KIND_CHAT",
 	}
 	ReceiverKind_value = map[string]int32{
 		"RECEIVER_KIND_UNSPECIFIED": 0,
@@ -48,6 +51,7 @@ var (
 		"RECEIVER_KIND_WEBHOOK":     2,
 		"RECEIVER_KIND_NTFY":        3,
 		"RECEIVER_KIND_HEARTBEAT":   4,
+		"RECEIVER_KIND_CHAT":        5,
 	}
 )
 
@@ -682,13 +686,14 @@ const file_tarn_v1_notifications_proto_rawDesc = "" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12'\n" +
 	"\x04loss\x18\x03 \x01(\v2\x13.tarn.v1.LossReportR\x04loss\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x12\x18\n" +
-	"\acommand\x18\x05 \x01(\tR\acommand*\x95\x01\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand*\xad\x01\n" +
 	"\fReceiverKind\x12\x1d\n" +
 	"\x19RECEIVER_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RECEIVER_KIND_MAIL\x10\x01\x12\x19\n" +
 	"\x15RECEIVER_KIND_WEBHOOK\x10\x02\x12\x16\n" +
 	"\x12RECEIVER_KIND_NTFY\x10\x03\x12\x1b\n" +
-	"\x17RECEIVER_KIND_HEARTBEAT\x10\x042\xa5\x02\n" +
+	"\x17RECEIVER_KIND_HEARTBEAT\x10\x04\x12\x16\n" +
+	"\x12RECEIVER_KIND_CHAT\x10\x052\xa5\x02\n" +
 	"\x13NotificationService\x12H\n" +
 	"\vAddReceiver\x12\x1b.tarn.v1.AddReceiverRequest\x1a\x1c.tarn.v1.AddReceiverResponse\x12N\n" +
 	"\rListReceivers\x12\x1d.tarn.v1.ListReceiversRequest\x1a\x1e.tarn.v1.ListReceiversResponse\x128\n" +

@@ -187,6 +187,10 @@ const (
 	ProblemKind_PROBLEM_KIND_ORDER_HELD ProblemKind = 38
 	// An off-site host has had no contact with the cluster for too long. Only that host tells of it.
 	ProblemKind_PROBLEM_KIND_HOME_SILENT ProblemKind = 39
+	// A share's best copy is far behind, or the share has lacked a copy for a day.
+	ProblemKind_PROBLEM_KIND_UNPROTECTED ProblemKind = 40
+	// A pool or a quota is short of space because of snapshots that may not be removed.
+	ProblemKind_PROBLEM_KIND_SPACE_SHORT ProblemKind = 41
 )
 
 // Enum value maps for ProblemKind.
@@ -232,6 +236,8 @@ var (
 		37: "PROBLEM_KIND_RECEIVER_FAILING",
 		38: "PROBLEM_KIND_ORDER_HELD",
 		39: "PROBLEM_KIND_HOME_SILENT",
+		40: "PROBLEM_KIND_UNPROTECTED",
+		41: "PROBLEM_KIND_SPACE_SHORT",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":        0,
@@ -274,6 +280,8 @@ var (
 		"PROBLEM_KIND_RECEIVER_FAILING":   37,
 		"PROBLEM_KIND_ORDER_HELD":         38,
 		"PROBLEM_KIND_HOME_SILENT":        39,
+		"PROBLEM_KIND_UNPROTECTED":        40,
+		"PROBLEM_KIND_SPACE_SHORT":        41,
 	}
 )
 
@@ -313,7 +321,7 @@ type Problem struct {
 	Resource *ProblemResource       `protobuf:"bytes,3,opt,name=resource,proto3" json:"resource,omitempty"`
 	// When the problem began; unset if unknown.
 	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	// One sentence for people, as in ClusterStatus.problems.
+	// The fact, its cause and the next step, for people, as in ClusterStatus.problems.
 	Text string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	// The command that fixes the problem or shows how to fix it. It names shares and replicas by their
 	// ids.
@@ -582,7 +590,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\x8c\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\xc8\n" +
 	"\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
@@ -625,7 +633,9 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x18PROBLEM_KIND_UPGRADE_DUE\x10$\x12!\n" +
 	"\x1dPROBLEM_KIND_RECEIVER_FAILING\x10%\x12\x1b\n" +
 	"\x17PROBLEM_KIND_ORDER_HELD\x10&\x12\x1c\n" +
-	"\x18PROBLEM_KIND_HOME_SILENT\x10'B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x18PROBLEM_KIND_HOME_SILENT\x10'\x12\x1c\n" +
+	"\x18PROBLEM_KIND_UNPROTECTED\x10(\x12\x1c\n" +
+	"\x18PROBLEM_KIND_SPACE_SHORT\x10)B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

@@ -851,7 +851,11 @@ type ManageShareRequest struct {
 	InPlace bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
 	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	// With in_place: the datasets below become members of a group. The type must have replication_type dr.
-	Tree          *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
+	Tree *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
+	// Extra specs that override the type's for this share.
+	ExtraSpecs map[string]string `protobuf:"bytes,350,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The caller has seen how many of the dataset's snapshots the policy removes; see Replica.keeps_earlier.
+	PruneEarlier  bool `protobuf:"varint,351,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -977,6 +981,20 @@ func (x *ManageShareRequest) GetTree() *Tree {
 	return nil
 }
 
+func (x *ManageShareRequest) GetExtraSpecs() map[string]string {
+	if x != nil {
+		return x.ExtraSpecs
+	}
+	return nil
+}
+
+func (x *ManageShareRequest) GetPruneEarlier() bool {
+	if x != nil {
+		return x.PruneEarlier
+	}
+	return false
+}
+
 type ManageSharePreviewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Share *ManageShareRequest    `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
@@ -991,7 +1009,9 @@ type ManageSharePreviewRequest struct {
 	// With copy_host: the existing copy, which is examined in place of a search.
 	NamedCopy string `protobuf:"bytes,321,opt,name=named_copy,json=namedCopy,proto3" json:"named_copy,omitempty"`
 	// As ReplicateDatasetRequest.own_paths.
-	OwnPaths      bool `protobuf:"varint,322,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
+	OwnPaths bool `protobuf:"varint,322,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
+	// The retention policy of the copy, if it differs from the share's.
+	KeepCopy      string `protobuf:"bytes,350,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1073,6 +1093,13 @@ func (x *ManageSharePreviewRequest) GetOwnPaths() bool {
 		return x.OwnPaths
 	}
 	return false
+}
+
+func (x *ManageSharePreviewRequest) GetKeepCopy() string {
+	if x != nil {
+		return x.KeepCopy
+	}
+	return ""
 }
 
 type ManageReplicaPreviewRequest struct {
@@ -1256,7 +1283,9 @@ type ReplicateDatasetRequest struct {
 	// Make a share group of the dataset and all datasets below it.
 	Recursive bool `protobuf:"varint,15,opt,name=recursive,proto3" json:"recursive,omitempty"`
 	// With recursive: patterns for the full names of datasets to leave out, such as tank/home/*/cache.
-	Exclude       []string `protobuf:"bytes,16,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	Exclude []string `protobuf:"bytes,16,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	// See CreateReplicaRequest.prune_earlier. A plan sets it in the request that it returns, if it has the number.
+	PruneEarlier  bool `protobuf:"varint,350,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1401,6 +1430,13 @@ func (x *ReplicateDatasetRequest) GetExclude() []string {
 		return x.Exclude
 	}
 	return nil
+}
+
+func (x *ReplicateDatasetRequest) GetPruneEarlier() bool {
+	if x != nil {
+		return x.PruneEarlier
+	}
+	return false
 }
 
 type ReplicateDatasetResponse struct {
@@ -2013,7 +2049,9 @@ type SetShareSpecsRequest struct {
 	// With follow_type: also remove all of the share's overrides.
 	ResetAll bool `protobuf:"varint,7,opt,name=reset_all,json=resetAll,proto3" json:"reset_all,omitempty"`
 	// Change nothing, and return the changes that would be made.
-	DryRun        bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// End the grace period of former retention policies, including the one that this change replaces.
+	Now           bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2100,6 +2138,13 @@ func (x *SetShareSpecsRequest) GetResetAll() bool {
 func (x *SetShareSpecsRequest) GetDryRun() bool {
 	if x != nil {
 		return x.DryRun
+	}
+	return false
+}
+
+func (x *SetShareSpecsRequest) GetNow() bool {
+	if x != nil {
+		return x.Now
 	}
 	return false
 }
@@ -3098,7 +3143,9 @@ type CreateReplicaRequest struct {
 	// replica's name, below its own pool.
 	Dataset string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	// For a replica on an off-site host, which only_host has to name.
-	Offsite       *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	Offsite *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// See ManageShareRequest.prune_earlier.
+	PruneEarlier  bool `protobuf:"varint,350,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3208,6 +3255,13 @@ func (x *CreateReplicaRequest) GetOffsite() *Offsite {
 		return x.Offsite
 	}
 	return nil
+}
+
+func (x *CreateReplicaRequest) GetPruneEarlier() bool {
+	if x != nil {
+		return x.PruneEarlier
+	}
+	return false
 }
 
 type SetReplicaOffsiteRequest struct {
@@ -3330,7 +3384,9 @@ type SetReplicaKeepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// See Replica.keep.
-	Keep          string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	Keep string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	// End the grace period of former retention policies, including the one that this change replaces.
+	Now           bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3377,6 +3433,13 @@ func (x *SetReplicaKeepRequest) GetKeep() string {
 		return x.Keep
 	}
 	return ""
+}
+
+func (x *SetReplicaKeepRequest) GetNow() bool {
+	if x != nil {
+		return x.Now
+	}
+	return false
 }
 
 type ListReplicasRequest struct {
@@ -5882,7 +5945,9 @@ type GetShareRetentionRequest struct {
 	// Policy to try instead of each replica's own, as in tarn:keep.
 	Keep *string `protobuf:"bytes,2,opt,name=keep,proto3,oneof" json:"keep,omitempty"`
 	// How long to wait for the hosts: 1 to 20 s, 0 for 8 s.
-	MaxWait       *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	MaxWait *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	// keep stands for the share's policy: leave out the replicas that have their own.
+	OfShare       bool `protobuf:"varint,350,opt,name=of_share,json=ofShare,proto3" json:"of_share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5938,13 +6003,22 @@ func (x *GetShareRetentionRequest) GetMaxWait() *durationpb.Duration {
 	return nil
 }
 
+func (x *GetShareRetentionRequest) GetOfShare() bool {
+	if x != nil {
+		return x.OfShare
+	}
+	return false
+}
+
 type ShareRetention struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	// The share's own policy, as in tarn:keep; "" when only the newest snapshots stay.
 	Keep string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	// One per replica.
-	Replicas      []*ReplicaRetention `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Replicas []*ReplicaRetention `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// How long the states of a replaced policy stay. Unset until all control-plane nodes are upgraded.
+	Grace         *durationpb.Duration `protobuf:"bytes,350,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5996,6 +6070,13 @@ func (x *ShareRetention) GetKeep() string {
 func (x *ShareRetention) GetReplicas() []*ReplicaRetention {
 	if x != nil {
 		return x.Replicas
+	}
+	return nil
+}
+
+func (x *ShareRetention) GetGrace() *durationpb.Duration {
+	if x != nil {
+		return x.Grace
 	}
 	return nil
 }
@@ -6842,7 +6923,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x05\n" +
 	"\x12ManageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12\x12\n" +
@@ -6859,10 +6940,16 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	" \x01(\bR\bisPublic\x12\x1a\n" +
 	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
 	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12\"\n" +
-	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x1a;\n" +
+	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12M\n" +
+	"\vextra_specs\x18\xde\x02 \x03(\v2+.tarn.v1.ManageShareRequest.ExtraSpecsEntryR\n" +
+	"extraSpecs\x12$\n" +
+	"\rprune_earlier\x18\xdf\x02 \x01(\bR\fpruneEarlier\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
+	"\x0fExtraSpecsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x03\n" +
 	"\x19ManageSharePreviewRequest\x121\n" +
 	"\x05share\x18\x01 \x01(\v2\x1b.tarn.v1.ManageShareRequestR\x05share\x124\n" +
 	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1c\n" +
@@ -6872,7 +6959,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bnew_copy\x18\xc0\x02 \x01(\tR\anewCopy\x12\x1e\n" +
 	"\n" +
 	"named_copy\x18\xc1\x02 \x01(\tR\tnamedCopy\x12\x1c\n" +
-	"\town_paths\x18\xc2\x02 \x01(\bR\bownPaths\x1a<\n" +
+	"\town_paths\x18\xc2\x02 \x01(\bR\bownPaths\x12\x1c\n" +
+	"\tkeep_copy\x18\xde\x02 \x01(\tR\bkeepCopy\x1a<\n" +
 	"\x0eTypeSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x01\n" +
@@ -6886,7 +6974,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xce\x03\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xf4\x03\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -6906,7 +6994,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04into\x18\r \x01(\tR\x04into\x12\x1b\n" +
 	"\town_paths\x18\x0e \x01(\bR\bownPaths\x12\x1c\n" +
 	"\trecursive\x18\x0f \x01(\bR\trecursive\x12\x18\n" +
-	"\aexclude\x18\x10 \x03(\tR\aexclude\"\x8c\x02\n" +
+	"\aexclude\x18\x10 \x03(\tR\aexclude\x12$\n" +
+	"\rprune_earlier\x18\xde\x02 \x01(\bR\fpruneEarlier\"\x8c\x02\n" +
 	"\x18ReplicateDatasetResponse\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
@@ -6967,7 +7056,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05_nameB\x0e\n" +
 	"\f_descriptionB\f\n" +
 	"\n" +
-	"_is_public\"\xe6\x02\n" +
+	"_is_public\"\xf9\x02\n" +
 	"\x14SetShareSpecsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12N\n" +
@@ -6980,7 +7069,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\vfollow_type\x18\x06 \x01(\bR\n" +
 	"followType\x12\x1b\n" +
 	"\treset_all\x18\a \x01(\bR\bresetAll\x12\x17\n" +
-	"\adry_run\x18\b \x01(\bR\x06dryRun\x1a=\n" +
+	"\adry_run\x18\b \x01(\bR\x06dryRun\x12\x11\n" +
+	"\x03now\x18\xde\x02 \x01(\bR\x03now\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"p\n" +
@@ -7056,7 +7146,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\"a\n" +
 	"\x1bListExportLocationsResponse\x12B\n" +
-	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xce\x03\n" +
+	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xf4\x03\n" +
 	"\x14CreateReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12+\n" +
@@ -7069,7 +7159,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x12\x1b\n" +
 	"\breplaces\x18\xac\x02 \x01(\tR\breplaces\x12\x19\n" +
 	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12+\n" +
-	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x1a;\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x12$\n" +
+	"\rprune_earlier\x18\xde\x02 \x01(\bR\fpruneEarlier\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"V\n" +
@@ -7079,10 +7170,11 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x15RecoverReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\";\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"N\n" +
 	"\x15SetReplicaKeepRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04keep\x18\x02 \x01(\tR\x04keep\"\xa3\x03\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x11\n" +
+	"\x03now\x18\xde\x02 \x01(\bR\x03now\"\xa3\x03\n" +
 	"\x13ListReplicasRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
@@ -7293,16 +7385,18 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\amessage\x18\t \x01(\v2\x14.tarn.v1.UserMessageH\x00R\amessage\x12#\n" +
 	"\x04host\x18\n" +
 	" \x01(\v2\r.tarn.v1.HostH\x00R\x04hostB\b\n" +
-	"\x06record\"\x82\x01\n" +
+	"\x06record\"\x9e\x01\n" +
 	"\x18GetShareRetentionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\x04keep\x18\x02 \x01(\tH\x00R\x04keep\x88\x01\x01\x124\n" +
-	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWaitB\a\n" +
-	"\x05_keep\"v\n" +
+	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1a\n" +
+	"\bof_share\x18\xde\x02 \x01(\bR\aofShareB\a\n" +
+	"\x05_keep\"\xa8\x01\n" +
 	"\x0eShareRetention\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x125\n" +
-	"\breplicas\x18\x03 \x03(\v2\x19.tarn.v1.ReplicaRetentionR\breplicas\"\x8e\x02\n" +
+	"\breplicas\x18\x03 \x03(\v2\x19.tarn.v1.ReplicaRetentionR\breplicas\x120\n" +
+	"\x05grace\x18\xde\x02 \x01(\v2\x19.google.protobuf.DurationR\x05grace\"\x8e\x02\n" +
 	"\x10ReplicaRetention\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -7489,7 +7583,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
@@ -7590,333 +7684,336 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	nil,                                   // 96: tarn.v1.CreateShareRequest.MetadataEntry
 	nil,                                   // 97: tarn.v1.CreateShareRequest.ExtraSpecsEntry
 	nil,                                   // 98: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 99: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 100: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 101: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 102: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 103: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 104: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 105: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 106: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 107: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 108: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 109: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 110: tarn.v1.Tree
-	(*durationpb.Duration)(nil),           // 111: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 112: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 113: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 114: tarn.v1.Share
-	(*AccessRule)(nil),                    // 115: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 116: tarn.v1.Replica
-	(Status)(0),                           // 117: tarn.v1.Status
-	(*FieldViolation)(nil),                // 118: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 119: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 120: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 121: tarn.v1.Offsite
-	(*Consent)(nil),                       // 122: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 123: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 124: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 125: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 126: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 127: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 128: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 129: tarn.v1.LockAction
-	(*Lock)(nil),                          // 130: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 131: tarn.v1.UserMessage
-	(*Host)(nil),                          // 132: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 133: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 134: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 135: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 136: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 137: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 138: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 139: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 140: tarn.v1.DivergentDetail
+	nil,                                   // 99: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 100: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 101: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 102: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 103: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 104: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 105: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 106: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 107: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 108: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 109: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 110: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 111: tarn.v1.Tree
+	(*durationpb.Duration)(nil),           // 112: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 113: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 114: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 115: tarn.v1.Share
+	(*AccessRule)(nil),                    // 116: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 117: tarn.v1.Replica
+	(Status)(0),                           // 118: tarn.v1.Status
+	(*FieldViolation)(nil),                // 119: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 120: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 121: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 122: tarn.v1.Offsite
+	(*Consent)(nil),                       // 123: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 124: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 125: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 126: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 127: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 128: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 129: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 130: tarn.v1.LockAction
+	(*Lock)(nil),                          // 131: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 132: tarn.v1.UserMessage
+	(*Host)(nil),                          // 133: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 134: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 135: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 136: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 137: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 138: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 139: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 140: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 141: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
 	94,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	108, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	109, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
 	95,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
 	96,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
 	97,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	109, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	110, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
 	98,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	110, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	12,  // 10: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	111, // 11: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	99,  // 12: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	111, // 13: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	112, // 14: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	113, // 15: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	112, // 16: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	111, // 17: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	16,  // 18: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	18,  // 19: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	114, // 20: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	115, // 21: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	116, // 22: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	15,  // 23: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
-	0,   // 24: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	117, // 25: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	100, // 26: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	114, // 27: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	22,  // 28: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
-	1,   // 29: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	101, // 30: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	114, // 31: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	26,  // 32: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	27,  // 33: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	118, // 34: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	28,  // 35: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 36: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	26,  // 37: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	109, // 38: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	102, // 39: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	117, // 40: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	119, // 41: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	120, // 42: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	103, // 43: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	121, // 44: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	121, // 45: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	0,   // 46: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	119, // 47: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	117, // 48: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	116, // 49: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	122, // 50: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	111, // 51: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	116, // 52: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	123, // 53: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	122, // 54: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 55: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 56: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	124, // 57: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	104, // 58: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	109, // 59: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	105, // 60: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 61: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	117, // 62: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	125, // 63: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	126, // 64: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 65: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	127, // 66: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	128, // 67: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	106, // 68: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	129, // 69: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	129, // 70: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 71: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	130, // 72: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	129, // 73: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 74: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	115, // 75: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	128, // 76: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	126, // 77: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	107, // 78: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 79: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	131, // 80: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	111, // 81: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	79,  // 82: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	109, // 83: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	114, // 84: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	116, // 85: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	125, // 86: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	131, // 87: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	132, // 88: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	111, // 89: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	82,  // 90: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	119, // 91: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	133, // 92: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	109, // 93: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	111, // 94: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	134, // 95: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	85,  // 96: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	135, // 97: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 98: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	136, // 99: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 100: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	137, // 101: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	111, // 102: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	138, // 103: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	4,   // 104: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	3,   // 105: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	5,   // 106: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	7,   // 107: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	3,   // 108: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	8,   // 109: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	9,   // 110: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	10,  // 111: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	10,  // 112: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	29,  // 113: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	29,  // 114: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	11,  // 115: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	3,   // 116: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	20,  // 117: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	23,  // 118: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	24,  // 119: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	31,  // 120: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	32,  // 121: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	3,   // 122: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	33,  // 123: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	34,  // 124: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	34,  // 125: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	36,  // 126: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	37,  // 127: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	12,  // 128: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	13,  // 129: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	16,  // 130: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	19,  // 131: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	38,  // 132: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	35,  // 133: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	3,   // 134: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	80,  // 135: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	83,  // 136: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	41,  // 137: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	3,   // 138: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	45,  // 139: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	47,  // 140: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	3,   // 141: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	50,  // 142: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	51,  // 143: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	53,  // 144: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	3,   // 145: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	38,  // 146: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	39,  // 147: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	54,  // 148: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	14,  // 149: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	55,  // 150: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	36,  // 151: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	37,  // 152: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	44,  // 153: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	42,  // 154: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	43,  // 155: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	3,   // 156: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	86,  // 157: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	92,  // 158: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	93,  // 159: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	88,  // 160: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	90,  // 161: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	90,  // 162: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	91,  // 163: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	56,  // 164: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	3,   // 165: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	59,  // 166: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	61,  // 167: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	62,  // 168: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	57,  // 169: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	58,  // 170: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	38,  // 171: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	3,   // 172: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	63,  // 173: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	65,  // 174: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	3,   // 175: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	70,  // 176: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	72,  // 177: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	3,   // 178: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	66,  // 179: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	3,   // 180: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	67,  // 181: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	69,  // 182: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	3,   // 183: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	73,  // 184: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	139, // 185: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	73,  // 186: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	3,   // 187: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	75,  // 188: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	3,   // 189: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	77,  // 190: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	108, // 191: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	108, // 192: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	6,   // 193: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	108, // 194: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	2,   // 195: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	108, // 196: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	108, // 197: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	108, // 198: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	108, // 199: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	30,  // 200: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	30,  // 201: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	114, // 202: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	114, // 203: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	21,  // 204: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	114, // 205: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	25,  // 206: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	2,   // 207: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	114, // 208: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	114, // 209: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	114, // 210: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	114, // 211: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	114, // 212: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	114, // 213: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	114, // 214: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	114, // 215: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	15,  // 216: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	17,  // 217: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	114, // 218: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	114, // 219: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	114, // 220: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	40,  // 221: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	81,  // 222: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	84,  // 223: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	116, // 224: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	116, // 225: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	46,  // 226: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	48,  // 227: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	49,  // 228: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	124, // 229: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	52,  // 230: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	116, // 231: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	116, // 232: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	116, // 233: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	116, // 234: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	2,   // 235: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	15,  // 236: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	116, // 237: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	116, // 238: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	116, // 239: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	116, // 240: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	116, // 241: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	116, // 242: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	40,  // 243: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	87,  // 244: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	140, // 245: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	136, // 246: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	89,  // 247: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	116, // 248: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	114, // 249: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	137, // 250: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	125, // 251: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	125, // 252: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	60,  // 253: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	125, // 254: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	2,   // 255: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	125, // 256: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	125, // 257: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	125, // 258: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	127, // 259: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	64,  // 260: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	115, // 261: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	115, // 262: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	71,  // 263: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	115, // 264: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	2,   // 265: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	130, // 266: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	130, // 267: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	68,  // 268: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	130, // 269: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	2,   // 270: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	74,  // 271: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	74,  // 272: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	2,   // 273: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	131, // 274: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	76,  // 275: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	2,   // 276: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	78,  // 277: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	191, // [191:278] is the sub-list for method output_type
-	104, // [104:191] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	111, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	99,  // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	12,  // 11: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
+	112, // 12: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	100, // 13: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	112, // 14: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	113, // 15: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	114, // 16: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	113, // 17: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	112, // 18: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	16,  // 19: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	18,  // 20: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	115, // 21: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	116, // 22: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	117, // 23: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	15,  // 24: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	0,   // 25: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	118, // 26: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	101, // 27: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	115, // 28: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	22,  // 29: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 30: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	102, // 31: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	115, // 32: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	26,  // 33: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	27,  // 34: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	119, // 35: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	28,  // 36: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 37: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	26,  // 38: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	110, // 39: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	103, // 40: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	118, // 41: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	120, // 42: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	121, // 43: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	104, // 44: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	122, // 45: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	122, // 46: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	0,   // 47: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	120, // 48: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	118, // 49: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	117, // 50: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	123, // 51: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	112, // 52: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	117, // 53: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	124, // 54: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	123, // 55: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 56: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 57: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	125, // 58: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	105, // 59: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	110, // 60: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	106, // 61: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 62: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	118, // 63: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	126, // 64: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	127, // 65: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 66: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	128, // 67: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	129, // 68: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	107, // 69: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	130, // 70: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	130, // 71: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 72: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	131, // 73: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	130, // 74: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 75: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	116, // 76: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	129, // 77: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	127, // 78: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	108, // 79: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 80: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	132, // 81: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	112, // 82: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	79,  // 83: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	110, // 84: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	115, // 85: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	117, // 86: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	126, // 87: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	132, // 88: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	133, // 89: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	112, // 90: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	82,  // 91: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	112, // 92: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	120, // 93: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	134, // 94: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	110, // 95: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	112, // 96: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	135, // 97: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	85,  // 98: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	136, // 99: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 100: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	137, // 101: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 102: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 103: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	112, // 104: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	139, // 105: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	4,   // 106: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	3,   // 107: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	5,   // 108: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	7,   // 109: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	3,   // 110: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	8,   // 111: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	9,   // 112: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	10,  // 113: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	10,  // 114: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	29,  // 115: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	29,  // 116: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	11,  // 117: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	3,   // 118: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	20,  // 119: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	23,  // 120: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	24,  // 121: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	31,  // 122: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	32,  // 123: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	3,   // 124: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	33,  // 125: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	34,  // 126: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	34,  // 127: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	36,  // 128: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	37,  // 129: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	12,  // 130: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	13,  // 131: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	16,  // 132: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	19,  // 133: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	38,  // 134: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	35,  // 135: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	3,   // 136: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	80,  // 137: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	83,  // 138: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	41,  // 139: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	3,   // 140: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	45,  // 141: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	47,  // 142: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	3,   // 143: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	50,  // 144: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	51,  // 145: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	53,  // 146: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	3,   // 147: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	38,  // 148: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	39,  // 149: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	54,  // 150: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	14,  // 151: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	55,  // 152: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	36,  // 153: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	37,  // 154: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	44,  // 155: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	42,  // 156: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	43,  // 157: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	3,   // 158: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	86,  // 159: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	92,  // 160: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	93,  // 161: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	88,  // 162: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	90,  // 163: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	90,  // 164: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	91,  // 165: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	56,  // 166: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	3,   // 167: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	59,  // 168: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	61,  // 169: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	62,  // 170: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	57,  // 171: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	58,  // 172: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	38,  // 173: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	3,   // 174: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	63,  // 175: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	65,  // 176: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	3,   // 177: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	70,  // 178: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	72,  // 179: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	3,   // 180: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	66,  // 181: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	3,   // 182: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	67,  // 183: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	69,  // 184: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	3,   // 185: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	73,  // 186: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	140, // 187: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	73,  // 188: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	3,   // 189: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	75,  // 190: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	3,   // 191: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	77,  // 192: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	109, // 193: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	109, // 194: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	6,   // 195: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	109, // 196: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	2,   // 197: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	109, // 198: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	109, // 199: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	109, // 200: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	109, // 201: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	30,  // 202: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	30,  // 203: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	115, // 204: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	115, // 205: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	21,  // 206: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	115, // 207: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	25,  // 208: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	2,   // 209: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	115, // 210: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	115, // 211: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	115, // 212: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	115, // 213: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	115, // 214: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	115, // 215: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	115, // 216: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	115, // 217: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	15,  // 218: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	17,  // 219: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	115, // 220: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	115, // 221: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	115, // 222: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	40,  // 223: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	81,  // 224: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	84,  // 225: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	117, // 226: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	117, // 227: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	46,  // 228: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	48,  // 229: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	49,  // 230: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	125, // 231: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	52,  // 232: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	117, // 233: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	117, // 234: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	117, // 235: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	117, // 236: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	2,   // 237: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	15,  // 238: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	117, // 239: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	117, // 240: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	117, // 241: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	117, // 242: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	117, // 243: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	117, // 244: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	40,  // 245: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	87,  // 246: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	141, // 247: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	137, // 248: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	89,  // 249: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	117, // 250: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	115, // 251: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	138, // 252: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	126, // 253: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	126, // 254: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	60,  // 255: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	126, // 256: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	2,   // 257: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	126, // 258: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	126, // 259: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	126, // 260: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	128, // 261: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	64,  // 262: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	116, // 263: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	116, // 264: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	71,  // 265: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	116, // 266: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	2,   // 267: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	131, // 268: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	131, // 269: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	68,  // 270: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	131, // 271: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	2,   // 272: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	74,  // 273: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	74,  // 274: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	2,   // 275: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	132, // 276: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	76,  // 277: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	2,   // 278: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	78,  // 279: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	193, // [193:280] is the sub-list for method output_type
+	106, // [106:193] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -7944,7 +8041,7 @@ func file_tarn_v1_shares_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   106,
+			NumMessages:   107,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

@@ -1015,6 +1015,10 @@ const (
 	RetentionReason_RETENTION_REASON_AWAITED RetentionReason = 12
 	// The hold time of an off-site host has not passed since the next snapshot arrived.
 	RetentionReason_RETENTION_REASON_HOLD_TIME RetentionReason = 13
+	// A rule of a former policy keeps it until the end of the grace period; detail is the rule.
+	RetentionReason_RETENTION_REASON_FORMER_POLICY RetentionReason = 14
+	// It is from before the dataset's adoption; see Replica.keeps_earlier.
+	RetentionReason_RETENTION_REASON_EARLIER RetentionReason = 15
 )
 
 // Enum value maps for RetentionReason.
@@ -1034,22 +1038,26 @@ var (
 		11: "RETENTION_REASON_STUCK",
 		12: "RETENTION_REASON_AWAITED",
 		13: "RETENTION_REASON_HOLD_TIME",
+		14: "RETENTION_REASON_FORMER_POLICY",
+		15: "RETENTION_REASON_EARLIER",
 	}
 	RetentionReason_value = map[string]int32{
-		"RETENTION_REASON_UNSPECIFIED": 0,
-		"RETENTION_REASON_NEWEST":      1,
-		"RETENTION_REASON_RECENT":      2,
-		"RETENTION_REASON_POLICY":      3,
-		"RETENTION_REASON_LINEAGE":     4,
-		"RETENTION_REASON_BASE":        5,
-		"RETENTION_REASON_HELD":        6,
-		"RETENTION_REASON_CLONED":      7,
-		"RETENTION_REASON_USER":        8,
-		"RETENTION_REASON_FOREIGN":     9,
-		"RETENTION_REASON_DIVERGENT":   10,
-		"RETENTION_REASON_STUCK":       11,
-		"RETENTION_REASON_AWAITED":     12,
-		"RETENTION_REASON_HOLD_TIME":   13,
+		"RETENTION_REASON_UNSPECIFIED":   0,
+		"RETENTION_REASON_NEWEST":        1,
+		"RETENTION_REASON_RECENT":        2,
+		"RETENTION_REASON_POLICY":        3,
+		"RETENTION_REASON_LINEAGE":       4,
+		"RETENTION_REASON_BASE":          5,
+		"RETENTION_REASON_HELD":          6,
+		"RETENTION_REASON_CLONED":        7,
+		"RETENTION_REASON_USER":          8,
+		"RETENTION_REASON_FOREIGN":       9,
+		"RETENTION_REASON_DIVERGENT":     10,
+		"RETENTION_REASON_STUCK":         11,
+		"RETENTION_REASON_AWAITED":       12,
+		"RETENTION_REASON_HOLD_TIME":     13,
+		"RETENTION_REASON_FORMER_POLICY": 14,
+		"RETENTION_REASON_EARLIER":       15,
 	}
 )
 
@@ -2033,7 +2041,9 @@ type Share struct {
 	// Set for the group's share.
 	Tree *Tree `protobuf:"bytes,332,opt,name=tree,proto3" json:"tree,omitempty"`
 	// Output only, for the group's share: the number of its members, without itself.
-	Members       int32 `protobuf:"varint,333,opt,name=members,proto3" json:"members,omitempty"`
+	Members int32 `protobuf:"varint,333,opt,name=members,proto3" json:"members,omitempty"`
+	// When a complete copy of it was last removed, if ever.
+	CopyRemovedAt *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=copy_removed_at,json=copyRemovedAt,proto3" json:"copy_removed_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2439,6 +2449,13 @@ func (x *Share) GetMembers() int32 {
 	return 0
 }
 
+func (x *Share) GetCopyRemovedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CopyRemovedAt
+	}
+	return nil
+}
+
 // Mirror is the membership of a writable share, whose replicas mirror each write synchronously. A
 // replica's directory tree is called its brick. Each change of slots or quorum raises the share's epoch.
 type Mirror struct {
@@ -2673,7 +2690,9 @@ type ReplicaHistory struct {
 	// The policy in force, as in tarn:keep; empty or "none" if only the newest snapshots stay.
 	Keep string `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
 	// Unset if the replica's host has not reported it.
-	Extent        *HistoryExtent `protobuf:"bytes,5,opt,name=extent,proto3" json:"extent,omitempty"`
+	Extent *HistoryExtent `protobuf:"bytes,5,opt,name=extent,proto3" json:"extent,omitempty"`
+	// The former policies that still protect states which keep does not.
+	FormerKeeps   []*FormerKeep `protobuf:"bytes,350,rep,name=former_keeps,json=formerKeeps,proto3" json:"former_keeps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2743,6 +2762,13 @@ func (x *ReplicaHistory) GetExtent() *HistoryExtent {
 	return nil
 }
 
+func (x *ReplicaHistory) GetFormerKeeps() []*FormerKeep {
+	if x != nil {
+		return x.FormerKeeps
+	}
+	return nil
+}
+
 // HistoryExtent summarizes the snapshots of one replica.
 type HistoryExtent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2752,7 +2778,9 @@ type HistoryExtent struct {
 	// Space that only snapshots use.
 	Bytes int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// Number of tarn's snapshots older than an hour that the replica's policy keeps.
-	KeptStates    int32 `protobuf:"varint,4,opt,name=kept_states,json=keptStates,proto3" json:"kept_states,omitempty"`
+	KeptStates int32 `protobuf:"varint,4,opt,name=kept_states,json=keptStates,proto3" json:"kept_states,omitempty"`
+	// The states that only a former policy keeps.
+	WaitingStates int32 `protobuf:"varint,350,opt,name=waiting_states,json=waitingStates,proto3" json:"waiting_states,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2811,6 +2839,13 @@ func (x *HistoryExtent) GetBytes() int64 {
 func (x *HistoryExtent) GetKeptStates() int32 {
 	if x != nil {
 		return x.KeptStates
+	}
+	return 0
+}
+
+func (x *HistoryExtent) GetWaitingStates() int32 {
+	if x != nil {
+		return x.WaitingStates
 	}
 	return 0
 }
@@ -4231,7 +4266,12 @@ type Replica struct {
 	// The name to which the copy of a member is being renamed. Operators only.
 	WantedDataset string `protobuf:"bytes,331,opt,name=wanted_dataset,json=wantedDataset,proto3" json:"wanted_dataset,omitempty"`
 	// Set if the replica is on an off-site host.
-	Offsite       *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	Offsite *Offsite `protobuf:"bytes,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// The policies that this replica had before. Each goes on protecting its states for a day after the change.
+	FormerKeeps []*FormerKeep `protobuf:"bytes,350,rep,name=former_keeps,json=formerKeeps,proto3" json:"former_keeps,omitempty"`
+	// The dataset was adopted without a plan that showed its policy. The snapshots that it had then stay
+	// until the policy is changed.
+	KeepsEarlier  bool `protobuf:"varint,351,opt,name=keeps_earlier,json=keepsEarlier,proto3" json:"keeps_earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4532,6 +4572,84 @@ func (x *Replica) GetOffsite() *Offsite {
 	return nil
 }
 
+func (x *Replica) GetFormerKeeps() []*FormerKeep {
+	if x != nil {
+		return x.FormerKeeps
+	}
+	return nil
+}
+
+func (x *Replica) GetKeepsEarlier() bool {
+	if x != nil {
+		return x.KeepsEarlier
+	}
+	return false
+}
+
+// FormerKeep is a retention policy that has been replaced.
+type FormerKeep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in tarn:keep; empty for none.
+	Keep string `protobuf:"bytes,1,opt,name=keep,proto3" json:"keep,omitempty"`
+	// The end of its grace period.
+	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	// Replica.keeps_earlier was set, and counts until then.
+	KeptEarlier   bool `protobuf:"varint,3,opt,name=kept_earlier,json=keptEarlier,proto3" json:"kept_earlier,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormerKeep) Reset() {
+	*x = FormerKeep{}
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormerKeep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormerKeep) ProtoMessage() {}
+
+func (x *FormerKeep) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormerKeep.ProtoReflect.Descriptor instead.
+func (*FormerKeep) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *FormerKeep) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *FormerKeep) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *FormerKeep) GetKeptEarlier() bool {
+	if x != nil {
+		return x.KeptEarlier
+	}
+	return false
+}
+
 // ManualReset holds values that replace the measured ones in responses and in the precondition checks
 // of requests. Hosts never act on them.
 type ManualReset struct {
@@ -4547,7 +4665,7 @@ type ManualReset struct {
 
 func (x *ManualReset) Reset() {
 	*x = ManualReset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4559,7 +4677,7 @@ func (x *ManualReset) String() string {
 func (*ManualReset) ProtoMessage() {}
 
 func (x *ManualReset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4572,7 +4690,7 @@ func (x *ManualReset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualReset.ProtoReflect.Descriptor instead.
 func (*ManualReset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ManualReset) GetStatus() Status {
@@ -4641,7 +4759,7 @@ type ReplicaObservation struct {
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4653,7 +4771,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4666,7 +4784,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -4835,7 +4953,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4847,7 +4965,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4860,7 +4978,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -4933,7 +5051,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4945,7 +5063,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4958,7 +5076,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -4996,14 +5114,17 @@ type KeepPolicy struct {
 	// The rules, ordered from the youngest ages to the oldest.
 	Rules []*KeepRule `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
 	// Name prefixes of other tools' snapshots to which the policy also applies.
-	Claims        []string `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
+	Claims []string `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
+	// Claims that a former policy lacked. They apply from later_claims_at on.
+	LaterClaims   []string               `protobuf:"bytes,350,rep,name=later_claims,json=laterClaims,proto3" json:"later_claims,omitempty"`
+	LaterClaimsAt *timestamppb.Timestamp `protobuf:"bytes,351,opt,name=later_claims_at,json=laterClaimsAt,proto3" json:"later_claims_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5136,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5149,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -5045,20 +5166,36 @@ func (x *KeepPolicy) GetClaims() []string {
 	return nil
 }
 
+func (x *KeepPolicy) GetLaterClaims() []string {
+	if x != nil {
+		return x.LaterClaims
+	}
+	return nil
+}
+
+func (x *KeepPolicy) GetLaterClaimsAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LaterClaimsAt
+	}
+	return nil
+}
+
 // KeepRule keeps the state at every boundary between two intervals of the length every.
 type KeepRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ages up to which the rule applies; younger ones belong to the rules before it.
 	UpTo *durationpb.Duration `protobuf:"bytes,1,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
 	// Length of an interval, counted from 1970-01-01 UTC. Unset or 0 keeps all snapshots.
-	Every         *durationpb.Duration `protobuf:"bytes,2,opt,name=every,proto3" json:"every,omitempty"`
+	Every *durationpb.Duration `protobuf:"bytes,2,opt,name=every,proto3" json:"every,omitempty"`
+	// Set for a rule of a former policy: the end of its grace period.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=until,proto3" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5070,7 +5207,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5083,7 +5220,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -5100,6 +5237,13 @@ func (x *KeepRule) GetEvery() *durationpb.Duration {
 	return nil
 }
 
+func (x *KeepRule) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
 // RetentionCause is one reason to keep a snapshot, with its detail (see RetentionReason).
 type RetentionCause struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5111,7 +5255,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5123,7 +5267,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5136,7 +5280,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -5168,7 +5312,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5180,7 +5324,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5193,7 +5337,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -5245,14 +5389,18 @@ type RetentionPreview struct {
 	// Bytes that would be freed; -1 if the storage cannot estimate them.
 	FreedBytes int64 `protobuf:"varint,6,opt,name=freed_bytes,json=freedBytes,proto3" json:"freed_bytes,omitempty"`
 	// When retention last ran on this replica; unset: not since its agent started.
-	LastRunAt     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_run_at,json=lastRunAt,proto3" json:"last_run_at,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LastRunAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_run_at,json=lastRunAt,proto3" json:"last_run_at,omitempty"`
+	// For a group: the members that total and going include, and the part of total that they have. Their
+	// snapshots are not listed.
+	Members         int32 `protobuf:"varint,350,opt,name=members,proto3" json:"members,omitempty"`
+	MemberSnapshots int32 `protobuf:"varint,351,opt,name=member_snapshots,json=memberSnapshots,proto3" json:"member_snapshots,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5264,7 +5412,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5277,7 +5425,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -5329,6 +5477,20 @@ func (x *RetentionPreview) GetLastRunAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *RetentionPreview) GetMembers() int32 {
+	if x != nil {
+		return x.Members
+	}
+	return 0
+}
+
+func (x *RetentionPreview) GetMemberSnapshots() int32 {
+	if x != nil {
+		return x.MemberSnapshots
+	}
+	return 0
+}
+
 // DivergentCopy is data kept aside when history forked. Only an explicit purge removes it.
 type DivergentCopy struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -5356,7 +5518,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5368,7 +5530,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5381,7 +5543,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -5495,7 +5657,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5507,7 +5669,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5520,7 +5682,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -5624,7 +5786,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5636,7 +5798,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5649,7 +5811,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -5703,7 +5865,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5715,7 +5877,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5728,7 +5890,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -5801,15 +5963,20 @@ type ManageFinding struct {
 	InPlace bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
 	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	// Set if a tree was asked about. container means that its root holds no files, and becomes no member.
-	Tree          *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
-	Container     bool        `protobuf:"varint,331,opt,name=container,proto3" json:"container,omitempty"`
+	Tree      *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
+	Container bool        `protobuf:"varint,331,opt,name=container,proto3" json:"container,omitempty"`
+	// The snapshots of the dataset, or of its tree, that the policy would remove. Unset if the host is too old to say.
+	ExpiringSnapshots *int32 `protobuf:"varint,350,opt,name=expiring_snapshots,json=expiringSnapshots,proto3,oneof" json:"expiring_snapshots,omitempty"`
+	// The datasets above it, or in its tree, whose quota counts snapshots; at most 10 of quota_count.
+	QuotaDatasets []string `protobuf:"bytes,351,rep,name=quota_datasets,json=quotaDatasets,proto3" json:"quota_datasets,omitempty"`
+	QuotaCount    int32    `protobuf:"varint,352,opt,name=quota_count,json=quotaCount,proto3" json:"quota_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5821,7 +5988,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5834,7 +6001,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -5977,6 +6144,27 @@ func (x *ManageFinding) GetContainer() bool {
 	return false
 }
 
+func (x *ManageFinding) GetExpiringSnapshots() int32 {
+	if x != nil && x.ExpiringSnapshots != nil {
+		return *x.ExpiringSnapshots
+	}
+	return 0
+}
+
+func (x *ManageFinding) GetQuotaDatasets() []string {
+	if x != nil {
+		return x.QuotaDatasets
+	}
+	return nil
+}
+
+func (x *ManageFinding) GetQuotaCount() int32 {
+	if x != nil {
+		return x.QuotaCount
+	}
+	return 0
+}
+
 // BaseFinding describes how replication from a source to an existing copy would continue.
 type BaseFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5995,7 +6183,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6007,7 +6195,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6020,7 +6208,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -6081,7 +6269,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6093,7 +6281,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6106,7 +6294,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -6233,7 +6421,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6245,7 +6433,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6258,7 +6446,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Snapshot) GetId() string {
@@ -6444,7 +6632,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6456,7 +6644,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6469,7 +6657,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -6573,7 +6761,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6585,7 +6773,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6598,7 +6786,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AccessRule) GetId() string {
@@ -6712,7 +6900,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6724,7 +6912,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6737,7 +6925,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -6771,7 +6959,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6783,7 +6971,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6796,7 +6984,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -6827,7 +7015,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6839,7 +7027,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6852,7 +7040,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -6943,7 +7131,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6955,7 +7143,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6968,7 +7156,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Host) GetId() string {
@@ -7211,7 +7399,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7223,7 +7411,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7236,7 +7424,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -7275,7 +7463,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7287,7 +7475,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7300,7 +7488,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -7365,7 +7553,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7377,7 +7565,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7390,7 +7578,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Pool) GetName() string {
@@ -7516,7 +7704,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7716,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7541,7 +7729,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -7585,7 +7773,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7597,7 +7785,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7610,7 +7798,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -7665,7 +7853,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7677,7 +7865,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7690,7 +7878,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -7732,7 +7920,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7744,7 +7932,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7757,7 +7945,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UserMessage) GetId() string {
@@ -7855,7 +8043,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7867,7 +8055,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7880,7 +8068,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -7909,7 +8097,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7921,7 +8109,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7934,7 +8122,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -7967,7 +8155,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7979,7 +8167,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7992,7 +8180,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -8017,7 +8205,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8029,7 +8217,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8042,7 +8230,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -8100,7 +8288,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8112,7 +8300,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8125,7 +8313,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -8155,7 +8343,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8167,7 +8355,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8180,7 +8368,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -8217,7 +8405,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8229,7 +8417,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8242,7 +8430,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -8311,7 +8499,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8323,7 +8511,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8336,7 +8524,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -8481,7 +8669,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8493,7 +8681,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8506,7 +8694,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -8560,7 +8748,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8572,7 +8760,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8585,7 +8773,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *User) GetId() string {
@@ -8688,7 +8876,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8700,7 +8888,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8713,7 +8901,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Lock) GetId() string {
@@ -8799,7 +8987,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8811,7 +8999,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8824,7 +9012,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -8863,7 +9051,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8875,7 +9063,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8888,7 +9076,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -8958,7 +9146,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8970,7 +9158,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8983,7 +9171,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -9101,7 +9289,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9113,7 +9301,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9126,7 +9314,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -9153,7 +9341,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9165,7 +9353,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9178,7 +9366,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *NextStep) GetText() string {
@@ -9204,7 +9392,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9216,7 +9404,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9229,7 +9417,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -9279,7 +9467,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9291,7 +9479,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9304,7 +9492,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -9390,7 +9578,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9402,7 +9590,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9415,7 +9603,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -9456,7 +9644,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9468,7 +9656,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9481,7 +9669,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -9531,7 +9719,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9543,7 +9731,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9556,7 +9744,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -9631,7 +9819,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xde\x12\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa3\x13\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -9695,7 +9883,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vmember_name\x18\xcb\x02 \x01(\tR\n" +
 	"memberName\x12\"\n" +
 	"\x04tree\x18\xcc\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12\x19\n" +
-	"\amembers\x18\xcd\x02 \x01(\x05R\amembers\x1a;\n" +
+	"\amembers\x18\xcd\x02 \x01(\x05R\amembers\x12C\n" +
+	"\x0fcopy_removed_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rcopyRemovedAt\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -9720,20 +9909,22 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vShareOrigin\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x125\n" +
-	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\xb4\x01\n" +
+	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\xed\x01\n" +
 	"\x0eReplicaHistory\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12+\n" +
 	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\tR\x04keep\x12.\n" +
-	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\"\x90\x01\n" +
+	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\x127\n" +
+	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\"\xb8\x01\n" +
 	"\rHistoryExtent\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06states\x18\x02 \x01(\x05R\x06states\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x1f\n" +
 	"\vkept_states\x18\x04 \x01(\x05R\n" +
-	"keptStates\"\xa4\x02\n" +
+	"keptStates\x12&\n" +
+	"\x0ewaiting_states\x18\xde\x02 \x01(\x05R\rwaitingStates\"\xa4\x02\n" +
 	"\fHistoryState\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
@@ -9871,7 +10062,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xb1\r\n" +
+	"replicated\"\x90\x0e\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -9917,10 +10108,17 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12\x1d\n" +
 	"\tcontainer\x18\xca\x02 \x01(\tR\tcontainer\x12&\n" +
 	"\x0ewanted_dataset\x18\xcb\x02 \x01(\tR\rwantedDataset\x12+\n" +
-	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x1a;\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x127\n" +
+	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\x12$\n" +
+	"\rkeeps_earlier\x18\xdf\x02 \x01(\bR\fkeepsEarlier\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"u\n" +
+	"\n" +
+	"FormerKeep\x12\x12\n" +
+	"\x04keep\x18\x01 \x01(\tR\x04keep\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12!\n" +
+	"\fkept_earlier\x18\x03 \x01(\bR\vkeptEarlier\"\xbe\x01\n" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
@@ -9968,14 +10166,17 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04code\x18\x01 \x01(\x0e2\x19.tarn.v1.ReplicaErrorCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
-	"\bretrying\x18\x04 \x01(\bR\bretrying\"M\n" +
+	"\bretrying\x18\x04 \x01(\bR\bretrying\"\xb6\x01\n" +
 	"\n" +
 	"KeepPolicy\x12'\n" +
 	"\x05rules\x18\x01 \x03(\v2\x11.tarn.v1.KeepRuleR\x05rules\x12\x16\n" +
-	"\x06claims\x18\x02 \x03(\tR\x06claims\"k\n" +
+	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\"\n" +
+	"\flater_claims\x18\xde\x02 \x03(\tR\vlaterClaims\x12C\n" +
+	"\x0flater_claims_at\x18\xdf\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rlaterClaimsAt\"\x9e\x01\n" +
 	"\bKeepRule\x12.\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04upTo\x12/\n" +
-	"\x05every\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05every\"Z\n" +
+	"\x05every\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05every\x121\n" +
+	"\x05until\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"Z\n" +
 	"\x0eRetentionCause\x120\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x18.tarn.v1.RetentionReasonR\x06reason\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xba\x01\n" +
@@ -9985,7 +10186,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x12\n" +
 	"\x04goes\x18\x04 \x01(\bR\x04goes\x12/\n" +
-	"\x06causes\x18\x05 \x03(\v2\x17.tarn.v1.RetentionCauseR\x06causes\"\x99\x02\n" +
+	"\x06causes\x18\x05 \x03(\v2\x17.tarn.v1.RetentionCauseR\x06causes\"\xe0\x02\n" +
 	"\x10RetentionPreview\x12\x12\n" +
 	"\x04keep\x18\x01 \x01(\tR\x04keep\x12/\n" +
 	"\x05as_of\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x127\n" +
@@ -9994,7 +10195,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05going\x18\x05 \x01(\x05R\x05going\x12\x1f\n" +
 	"\vfreed_bytes\x18\x06 \x01(\x03R\n" +
 	"freedBytes\x12:\n" +
-	"\vlast_run_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tlastRunAt\"\xf8\x02\n" +
+	"\vlast_run_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tlastRunAt\x12\x19\n" +
+	"\amembers\x18\xde\x02 \x01(\x05R\amembers\x12*\n" +
+	"\x10member_snapshots\x18\xdf\x02 \x01(\x05R\x0fmemberSnapshots\"\xf8\x02\n" +
 	"\rDivergentCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1d\n" +
@@ -10039,7 +10242,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xa9\x05\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xbf\x06\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -10064,7 +10267,12 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
 	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12(\n" +
 	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\x12\x1d\n" +
-	"\tcontainer\x18\xcb\x02 \x01(\bR\tcontainer\"\xb6\x01\n" +
+	"\tcontainer\x18\xcb\x02 \x01(\bR\tcontainer\x123\n" +
+	"\x12expiring_snapshots\x18\xde\x02 \x01(\x05H\x00R\x11expiringSnapshots\x88\x01\x01\x12&\n" +
+	"\x0equota_datasets\x18\xdf\x02 \x03(\tR\rquotaDatasets\x12 \n" +
+	"\vquota_count\x18\xe0\x02 \x01(\x05R\n" +
+	"quotaCountB\x15\n" +
+	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -10596,7 +10804,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"'REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE\x10\x12\x12%\n" +
 	"!REPLICA_ERROR_CODE_STREAM_REFUSED\x10\x13\x12)\n" +
 	"%REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK\x10\x14\x12(\n" +
-	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\xae\x03\n" +
+	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\xf0\x03\n" +
 	"\x0fRetentionReason\x12 \n" +
 	"\x1cRETENTION_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RETENTION_REASON_NEWEST\x10\x01\x12\x1b\n" +
@@ -10612,7 +10820,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x12\x1a\n" +
 	"\x16RETENTION_REASON_STUCK\x10\v\x12\x1c\n" +
 	"\x18RETENTION_REASON_AWAITED\x10\f\x12\x1e\n" +
-	"\x1aRETENTION_REASON_HOLD_TIME\x10\r*U\n" +
+	"\x1aRETENTION_REASON_HOLD_TIME\x10\r\x12\"\n" +
+	"\x1eRETENTION_REASON_FORMER_POLICY\x10\x0e\x12\x1c\n" +
+	"\x18RETENTION_REASON_EARLIER\x10\x0f*U\n" +
 	"\vAccessLevel\x12\x1c\n" +
 	"\x18ACCESS_LEVEL_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fACCESS_LEVEL_RW\x10\x01\x12\x13\n" +
@@ -10700,7 +10910,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -10750,265 +10960,272 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*Loss)(nil),                  // 45: tarn.v1.Loss
 	(*LostSnapshot)(nil),          // 46: tarn.v1.LostSnapshot
 	(*Replica)(nil),               // 47: tarn.v1.Replica
-	(*ManualReset)(nil),           // 48: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 49: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 50: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 51: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 52: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 53: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 54: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 55: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 56: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 57: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 58: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 59: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 60: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 61: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 62: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 63: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 64: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 65: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 66: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 67: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 68: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 69: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 70: tarn.v1.Host
-	(*DrainTarget)(nil),           // 71: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 72: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 73: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 74: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 75: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 76: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 77: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 78: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 79: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 80: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 81: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 82: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 83: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 84: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 85: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 86: tarn.v1.AuditLink
-	(*User)(nil),                  // 87: tarn.v1.User
-	(*Lock)(nil),                  // 88: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 89: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 90: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 91: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 92: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 93: tarn.v1.NextStep
-	(*Tree)(nil),                  // 94: tarn.v1.Tree
-	(*TreeSurvey)(nil),            // 95: tarn.v1.TreeSurvey
-	(*TreeDataset)(nil),           // 96: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 97: tarn.v1.Offsite
-	(*HeldOrder)(nil),             // 98: tarn.v1.HeldOrder
-	nil,                           // 99: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 100: tarn.v1.Share.MetadataEntry
-	nil,                           // 101: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 102: tarn.v1.Replica.MetadataEntry
-	nil,                           // 103: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 104: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 105: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 106: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 107: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 108: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 109: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 110: tarn.v1.TreeSurvey.RenamedEntry
-	(*timestamppb.Timestamp)(nil), // 111: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 112: google.protobuf.Duration
+	(*FormerKeep)(nil),            // 48: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 49: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 50: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 51: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 52: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 53: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 54: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 55: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 56: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 57: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 58: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 59: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 60: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 61: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 62: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 63: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 64: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 65: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 66: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 67: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 68: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 69: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 70: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 71: tarn.v1.Host
+	(*DrainTarget)(nil),           // 72: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 73: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 74: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 75: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 76: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 77: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 78: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 79: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 80: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 81: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 82: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 83: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 84: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 85: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 86: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 87: tarn.v1.AuditLink
+	(*User)(nil),                  // 88: tarn.v1.User
+	(*Lock)(nil),                  // 89: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 90: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 91: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 92: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 93: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 94: tarn.v1.NextStep
+	(*Tree)(nil),                  // 95: tarn.v1.Tree
+	(*TreeSurvey)(nil),            // 96: tarn.v1.TreeSurvey
+	(*TreeDataset)(nil),           // 97: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 98: tarn.v1.Offsite
+	(*HeldOrder)(nil),             // 99: tarn.v1.HeldOrder
+	nil,                           // 100: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 101: tarn.v1.Share.MetadataEntry
+	nil,                           // 102: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 103: tarn.v1.Replica.MetadataEntry
+	nil,                           // 104: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 105: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 106: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 107: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 108: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 109: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 110: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 111: tarn.v1.TreeSurvey.RenamedEntry
+	(*timestamppb.Timestamp)(nil), // 112: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 113: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	99,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	111, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	111, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	100, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	112, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	112, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	100, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	112, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	111, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	111, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	101, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	113, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	112, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	112, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	37,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	101, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	102, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	45,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	111, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	112, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	17,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	63,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	64,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
 	36,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	89,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	90,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
 	32,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
 	33,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	30,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	91,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	94,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	31,  // 23: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 24: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	111, // 25: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	34,  // 26: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	111, // 27: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	111, // 28: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 29: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 30: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 31: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	111, // 32: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 33: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 34: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 35: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	43,  // 36: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	44,  // 37: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	111, // 38: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	42,  // 39: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	40,  // 40: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	39,  // 41: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	111, // 42: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	38,  // 43: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	41,  // 44: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	24,  // 45: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	111, // 46: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	58,  // 47: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	111, // 48: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	111, // 49: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	111, // 50: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	43,  // 51: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	39,  // 52: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 53: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	111, // 54: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 55: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 56: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	21,  // 57: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	111, // 58: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	111, // 59: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	112, // 60: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	111, // 61: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	112, // 62: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	46,  // 63: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	111, // 64: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	111, // 65: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	44,  // 66: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	57,  // 67: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 68: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 69: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	111, // 70: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	111, // 71: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	111, // 72: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	102, // 73: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	63,  // 74: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	68,  // 75: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	111, // 76: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	51,  // 77: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	57,  // 78: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	49,  // 79: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	90,  // 80: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	111, // 81: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	48,  // 82: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	97,  // 83: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	0,   // 84: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 85: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	111, // 86: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	111, // 87: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	112, // 88: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	50,  // 89: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	18,  // 90: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	111, // 91: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	51,  // 92: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 93: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	34,  // 94: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	112, // 95: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	112, // 96: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 97: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	111, // 98: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	53,  // 99: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	112, // 100: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	112, // 101: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	14,  // 102: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	111, // 103: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	54,  // 104: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	111, // 105: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	55,  // 106: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	111, // 107: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	111, // 108: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	58,  // 109: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	111, // 110: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	57,  // 111: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	60,  // 112: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	111, // 113: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	111, // 114: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	95,  // 115: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	111, // 116: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	111, // 117: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	111, // 118: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 119: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	103, // 120: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	111, // 121: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	111, // 122: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	111, // 123: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 124: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 125: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 126: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	111, // 127: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	111, // 128: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	15,  // 129: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	104, // 130: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	111, // 131: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	111, // 132: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 133: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	105, // 134: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	111, // 135: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	73,  // 136: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	21,  // 137: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	19,  // 138: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	20,  // 139: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	111, // 140: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	111, // 141: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	106, // 142: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	58,  // 143: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	111, // 144: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	21,  // 145: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	111, // 146: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	69,  // 147: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	111, // 148: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	72,  // 149: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	71,  // 150: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	2,   // 151: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	107, // 152: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	111, // 153: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	108, // 154: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	111, // 155: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	111, // 156: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	112, // 157: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	112, // 158: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	22,  // 159: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	112, // 160: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	44,  // 161: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	83,  // 162: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	109, // 163: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	111, // 164: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	111, // 165: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	111, // 166: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	111, // 167: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	23,  // 168: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	111, // 169: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	111, // 170: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	111, // 171: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 172: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	92,  // 173: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	26,  // 174: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	111, // 175: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 176: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	44,  // 177: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 178: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	25,  // 179: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	111, // 180: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	96,  // 181: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	110, // 182: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	112, // 183: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	111, // 184: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	27,  // 185: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	111, // 186: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	187, // [187:187] is the sub-list for method output_type
-	187, // [187:187] is the sub-list for method input_type
-	187, // [187:187] is the sub-list for extension type_name
-	187, // [187:187] is the sub-list for extension extendee
-	0,   // [0:187] is the sub-list for field type_name
+	92,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	95,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	112, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	31,  // 24: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 25: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	112, // 26: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	34,  // 27: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	48,  // 28: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	112, // 29: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	112, // 30: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 31: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 32: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 33: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	112, // 34: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 35: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 36: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 37: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	43,  // 38: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	44,  // 39: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	112, // 40: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	42,  // 41: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	40,  // 42: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	39,  // 43: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	112, // 44: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	38,  // 45: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	41,  // 46: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	24,  // 47: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	112, // 48: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	59,  // 49: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	112, // 50: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	112, // 51: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	112, // 52: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	43,  // 53: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	39,  // 54: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 55: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	112, // 56: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 57: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 58: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	21,  // 59: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	112, // 60: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	112, // 61: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	113, // 62: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	112, // 63: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	113, // 64: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	46,  // 65: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	112, // 66: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	112, // 67: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	44,  // 68: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	58,  // 69: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 70: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 71: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	112, // 72: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	112, // 73: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	112, // 74: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	103, // 75: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	64,  // 76: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	69,  // 77: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	112, // 78: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	52,  // 79: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	58,  // 80: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	50,  // 81: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	91,  // 82: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	112, // 83: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	49,  // 84: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	98,  // 85: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	48,  // 86: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	112, // 87: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 88: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 89: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	112, // 90: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	112, // 91: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	113, // 92: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	51,  // 93: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	18,  // 94: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	112, // 95: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	52,  // 96: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 97: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	34,  // 98: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	113, // 99: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	113, // 100: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 101: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	112, // 102: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	54,  // 103: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	112, // 104: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	113, // 105: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	113, // 106: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	112, // 107: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 108: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	112, // 109: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	55,  // 110: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	112, // 111: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	56,  // 112: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	112, // 113: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	112, // 114: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	59,  // 115: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	112, // 116: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	58,  // 117: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	61,  // 118: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	112, // 119: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	112, // 120: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	96,  // 121: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	112, // 122: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	112, // 123: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	112, // 124: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 125: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	104, // 126: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	112, // 127: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	112, // 128: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	112, // 129: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 130: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 131: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 132: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	112, // 133: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	112, // 134: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	15,  // 135: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	105, // 136: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	112, // 137: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	112, // 138: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 139: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	106, // 140: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	112, // 141: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	74,  // 142: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	21,  // 143: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	19,  // 144: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	20,  // 145: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	112, // 146: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	112, // 147: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	107, // 148: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	59,  // 149: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	112, // 150: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	21,  // 151: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	112, // 152: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	70,  // 153: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	112, // 154: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	73,  // 155: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	72,  // 156: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	2,   // 157: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	108, // 158: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	112, // 159: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	109, // 160: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	112, // 161: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	112, // 162: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	113, // 163: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	113, // 164: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	22,  // 165: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	113, // 166: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	44,  // 167: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	84,  // 168: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	110, // 169: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	112, // 170: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	112, // 171: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	112, // 172: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	112, // 173: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	23,  // 174: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	112, // 175: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	112, // 176: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	112, // 177: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 178: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	93,  // 179: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	26,  // 180: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	112, // 181: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 182: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	44,  // 183: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 184: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	25,  // 185: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	112, // 186: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	97,  // 187: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	111, // 188: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	113, // 189: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	112, // 190: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	27,  // 191: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	112, // 192: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	193, // [193:193] is the sub-list for method output_type
+	193, // [193:193] is the sub-list for method input_type
+	193, // [193:193] is the sub-list for extension type_name
+	193, // [193:193] is the sub-list for extension extendee
+	0,   // [0:193] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -11016,14 +11233,15 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
-	file_tarn_v1_types_proto_msgTypes[35].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[34].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      28,
-			NumMessages:   83,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

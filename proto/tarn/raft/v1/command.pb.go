@@ -192,6 +192,7 @@ type Command struct {
 	//	*Command_SetReplicaOffsite
 	//	*Command_BeginRecovery
 	//	*Command_EndRecovery
+	//	*Command_EndHostShares
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -911,6 +912,15 @@ func (x *Command) GetEndRecovery() *EndRecovery {
 	return nil
 }
 
+func (x *Command) GetEndHostShares() *EndHostShares {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_EndHostShares); ok {
+			return x.EndHostShares
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1194,6 +1204,10 @@ type Command_EndRecovery struct {
 	EndRecovery *EndRecovery `protobuf:"bytes,342,opt,name=end_recovery,json=endRecovery,proto3,oneof"`
 }
 
+type Command_EndHostShares struct {
+	EndHostShares *EndHostShares `protobuf:"bytes,350,opt,name=end_host_shares,json=endHostShares,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1331,6 +1345,8 @@ func (*Command_SetReplicaOffsite) isCommand_Verb() {}
 func (*Command_BeginRecovery) isCommand_Verb() {}
 
 func (*Command_EndRecovery) isCommand_Verb() {}
+
+func (*Command_EndHostShares) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
@@ -2136,7 +2152,9 @@ type SetShareSpecs struct {
 	ExpectedRevision uint64 `protobuf:"varint,2,opt,name=expected_revision,json=expectedRevision,proto3" json:"expected_revision,omitempty"`
 	// The new extra_specs, own_spec_keys and the fields derived from them, as in CreateShare. Other
 	// fields are ignored.
-	Promise       *v1.Share `protobuf:"bytes,3,opt,name=promise,proto3" json:"promise,omitempty"`
+	Promise *v1.Share `protobuf:"bytes,3,opt,name=promise,proto3" json:"promise,omitempty"`
+	// End the grace period of former retention policies. Without effect before command version 9, which has none.
+	Now           bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2190,6 +2208,13 @@ func (x *SetShareSpecs) GetPromise() *v1.Share {
 		return x.Promise
 	}
 	return nil
+}
+
+func (x *SetShareSpecs) GetNow() bool {
+	if x != nil {
+		return x.Now
+	}
+	return false
 }
 
 type DeleteShare struct {
@@ -2745,9 +2770,11 @@ func (x *UpdateReplicaMetadata) GetReplaceMetadata() bool {
 
 // SetReplicaKeep sets Replica.keep. From command version 8 on.
 type SetReplicaKeep struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Keep          string                 `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Keep  string                 `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	// End the grace period of former retention policies. Without effect before command version 9, which has none.
+	Now           bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2796,6 +2823,58 @@ func (x *SetReplicaKeep) GetKeep() string {
 	return ""
 }
 
+func (x *SetReplicaKeep) GetNow() bool {
+	if x != nil {
+		return x.Now
+	}
+	return false
+}
+
+// EndHostShares forgets the shares that a leaving host owns. Their datasets stay.
+type EndHostShares struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HostId        string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndHostShares) Reset() {
+	*x = EndHostShares{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndHostShares) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndHostShares) ProtoMessage() {}
+
+func (x *EndHostShares) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndHostShares.ProtoReflect.Descriptor instead.
+func (*EndHostShares) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *EndHostShares) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
 type DeleteReplica struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2807,7 +2886,7 @@ type DeleteReplica struct {
 
 func (x *DeleteReplica) Reset() {
 	*x = DeleteReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2819,7 +2898,7 @@ func (x *DeleteReplica) String() string {
 func (*DeleteReplica) ProtoMessage() {}
 
 func (x *DeleteReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +2911,7 @@ func (x *DeleteReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplica.ProtoReflect.Descriptor instead.
 func (*DeleteReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeleteReplica) GetId() string {
@@ -2867,7 +2946,7 @@ type UnmanageReplica struct {
 
 func (x *UnmanageReplica) Reset() {
 	*x = UnmanageReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +2958,7 @@ func (x *UnmanageReplica) String() string {
 func (*UnmanageReplica) ProtoMessage() {}
 
 func (x *UnmanageReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2892,7 +2971,7 @@ func (x *UnmanageReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplica.ProtoReflect.Descriptor instead.
 func (*UnmanageReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *UnmanageReplica) GetId() string {
@@ -2944,7 +3023,7 @@ type PromoteReplica struct {
 
 func (x *PromoteReplica) Reset() {
 	*x = PromoteReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2956,7 +3035,7 @@ func (x *PromoteReplica) String() string {
 func (*PromoteReplica) ProtoMessage() {}
 
 func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3048,7 @@ func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplica.ProtoReflect.Descriptor instead.
 func (*PromoteReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PromoteReplica) GetId() string {
@@ -3070,7 +3149,7 @@ type BeginPromotion struct {
 
 func (x *BeginPromotion) Reset() {
 	*x = BeginPromotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3161,7 @@ func (x *BeginPromotion) String() string {
 func (*BeginPromotion) ProtoMessage() {}
 
 func (x *BeginPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3095,7 +3174,7 @@ func (x *BeginPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginPromotion.ProtoReflect.Descriptor instead.
 func (*BeginPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BeginPromotion) GetShareId() string {
@@ -3133,7 +3212,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3224,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3237,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CancelPromotion) GetShareId() string {
@@ -3191,7 +3270,7 @@ type ResyncReplica struct {
 
 func (x *ResyncReplica) Reset() {
 	*x = ResyncReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3203,7 +3282,7 @@ func (x *ResyncReplica) String() string {
 func (*ResyncReplica) ProtoMessage() {}
 
 func (x *ResyncReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3216,7 +3295,7 @@ func (x *ResyncReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncReplica.ProtoReflect.Descriptor instead.
 func (*ResyncReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ResyncReplica) GetId() string {
@@ -3236,7 +3315,7 @@ type ResetReplicaStatus struct {
 
 func (x *ResetReplicaStatus) Reset() {
 	*x = ResetReplicaStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3248,7 +3327,7 @@ func (x *ResetReplicaStatus) String() string {
 func (*ResetReplicaStatus) ProtoMessage() {}
 
 func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3261,7 +3340,7 @@ func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ResetReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ResetReplicaStatus) GetId() string {
@@ -3290,7 +3369,7 @@ type ResetReplicaState struct {
 
 func (x *ResetReplicaState) Reset() {
 	*x = ResetReplicaState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3381,7 @@ func (x *ResetReplicaState) String() string {
 func (*ResetReplicaState) ProtoMessage() {}
 
 func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3394,7 @@ func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaState.ProtoReflect.Descriptor instead.
 func (*ResetReplicaState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ResetReplicaState) GetId() string {
@@ -3350,7 +3429,7 @@ type CreateSnapshot struct {
 
 func (x *CreateSnapshot) Reset() {
 	*x = CreateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3441,7 @@ func (x *CreateSnapshot) String() string {
 func (*CreateSnapshot) ProtoMessage() {}
 
 func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3454,7 @@ func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshot.ProtoReflect.Descriptor instead.
 func (*CreateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CreateSnapshot) GetSnapshot() *v1.Snapshot {
@@ -3406,7 +3485,7 @@ type UpdateSnapshot struct {
 
 func (x *UpdateSnapshot) Reset() {
 	*x = UpdateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3418,7 +3497,7 @@ func (x *UpdateSnapshot) String() string {
 func (*UpdateSnapshot) ProtoMessage() {}
 
 func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3431,7 +3510,7 @@ func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshot.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UpdateSnapshot) GetId() string {
@@ -3479,7 +3558,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3570,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3583,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeleteSnapshot) GetId() string {
@@ -3532,7 +3611,7 @@ type UnmanageSnapshot struct {
 
 func (x *UnmanageSnapshot) Reset() {
 	*x = UnmanageSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3544,7 +3623,7 @@ func (x *UnmanageSnapshot) String() string {
 func (*UnmanageSnapshot) ProtoMessage() {}
 
 func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3557,7 +3636,7 @@ func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshot.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UnmanageSnapshot) GetId() string {
@@ -3584,7 +3663,7 @@ type ResetSnapshotStatus struct {
 
 func (x *ResetSnapshotStatus) Reset() {
 	*x = ResetSnapshotStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3675,7 @@ func (x *ResetSnapshotStatus) String() string {
 func (*ResetSnapshotStatus) ProtoMessage() {}
 
 func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3688,7 @@ func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetSnapshotStatus.ProtoReflect.Descriptor instead.
 func (*ResetSnapshotStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ResetSnapshotStatus) GetId() string {
@@ -3637,7 +3716,7 @@ type AllowAccess struct {
 
 func (x *AllowAccess) Reset() {
 	*x = AllowAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +3728,7 @@ func (x *AllowAccess) String() string {
 func (*AllowAccess) ProtoMessage() {}
 
 func (x *AllowAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +3741,7 @@ func (x *AllowAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccess.ProtoReflect.Descriptor instead.
 func (*AllowAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AllowAccess) GetAccessRule() *v1.AccessRule {
@@ -3692,7 +3771,7 @@ type UpdateAccess struct {
 
 func (x *UpdateAccess) Reset() {
 	*x = UpdateAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3704,7 +3783,7 @@ func (x *UpdateAccess) String() string {
 func (*UpdateAccess) ProtoMessage() {}
 
 func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3717,7 +3796,7 @@ func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccess.ProtoReflect.Descriptor instead.
 func (*UpdateAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpdateAccess) GetId() string {
@@ -3750,7 +3829,7 @@ type DenyAccess struct {
 
 func (x *DenyAccess) Reset() {
 	*x = DenyAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3762,7 +3841,7 @@ func (x *DenyAccess) String() string {
 func (*DenyAccess) ProtoMessage() {}
 
 func (x *DenyAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3775,7 +3854,7 @@ func (x *DenyAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DenyAccess.ProtoReflect.Descriptor instead.
 func (*DenyAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DenyAccess) GetId() string {
@@ -3795,7 +3874,7 @@ type CreateLock struct {
 
 func (x *CreateLock) Reset() {
 	*x = CreateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3807,7 +3886,7 @@ func (x *CreateLock) String() string {
 func (*CreateLock) ProtoMessage() {}
 
 func (x *CreateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3820,7 +3899,7 @@ func (x *CreateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLock.ProtoReflect.Descriptor instead.
 func (*CreateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CreateLock) GetLock() *v1.Lock {
@@ -3842,7 +3921,7 @@ type UpdateLock struct {
 
 func (x *UpdateLock) Reset() {
 	*x = UpdateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +3933,7 @@ func (x *UpdateLock) String() string {
 func (*UpdateLock) ProtoMessage() {}
 
 func (x *UpdateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +3946,7 @@ func (x *UpdateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLock.ProtoReflect.Descriptor instead.
 func (*UpdateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UpdateLock) GetId() string {
@@ -3900,7 +3979,7 @@ type DeleteLock struct {
 
 func (x *DeleteLock) Reset() {
 	*x = DeleteLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3912,7 +3991,7 @@ func (x *DeleteLock) String() string {
 func (*DeleteLock) ProtoMessage() {}
 
 func (x *DeleteLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3925,7 +4004,7 @@ func (x *DeleteLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLock.ProtoReflect.Descriptor instead.
 func (*DeleteLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeleteLock) GetId() string {
@@ -3946,7 +4025,7 @@ type PutQuota struct {
 
 func (x *PutQuota) Reset() {
 	*x = PutQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4037,7 @@ func (x *PutQuota) String() string {
 func (*PutQuota) ProtoMessage() {}
 
 func (x *PutQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4050,7 @@ func (x *PutQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutQuota.ProtoReflect.Descriptor instead.
 func (*PutQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PutQuota) GetLimits() *v1.QuotaLimits {
@@ -3999,7 +4078,7 @@ type ResetQuota struct {
 
 func (x *ResetQuota) Reset() {
 	*x = ResetQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4090,7 @@ func (x *ResetQuota) String() string {
 func (*ResetQuota) ProtoMessage() {}
 
 func (x *ResetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4103,7 @@ func (x *ResetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetQuota.ProtoReflect.Descriptor instead.
 func (*ResetQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ResetQuota) GetProjectId() string {
@@ -4057,7 +4136,7 @@ type DeleteMessage struct {
 
 func (x *DeleteMessage) Reset() {
 	*x = DeleteMessage{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4069,7 +4148,7 @@ func (x *DeleteMessage) String() string {
 func (*DeleteMessage) ProtoMessage() {}
 
 func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4082,7 +4161,7 @@ func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessage.ProtoReflect.Descriptor instead.
 func (*DeleteMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteMessage) GetId() string {
@@ -4101,7 +4180,7 @@ type RegisterHost struct {
 
 func (x *RegisterHost) Reset() {
 	*x = RegisterHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4113,7 +4192,7 @@ func (x *RegisterHost) String() string {
 func (*RegisterHost) ProtoMessage() {}
 
 func (x *RegisterHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4126,7 +4205,7 @@ func (x *RegisterHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterHost.ProtoReflect.Descriptor instead.
 func (*RegisterHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RegisterHost) GetHost() *v1.Host {
@@ -4151,7 +4230,7 @@ type SetHostAdminState struct {
 
 func (x *SetHostAdminState) Reset() {
 	*x = SetHostAdminState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4163,7 +4242,7 @@ func (x *SetHostAdminState) String() string {
 func (*SetHostAdminState) ProtoMessage() {}
 
 func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4176,7 +4255,7 @@ func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHostAdminState.ProtoReflect.Descriptor instead.
 func (*SetHostAdminState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetHostAdminState) GetId() string {
@@ -4223,7 +4302,7 @@ type RemoveHost struct {
 
 func (x *RemoveHost) Reset() {
 	*x = RemoveHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4235,7 +4314,7 @@ func (x *RemoveHost) String() string {
 func (*RemoveHost) ProtoMessage() {}
 
 func (x *RemoveHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4248,7 +4327,7 @@ func (x *RemoveHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveHost.ProtoReflect.Descriptor instead.
 func (*RemoveHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RemoveHost) GetId() string {
@@ -4269,7 +4348,7 @@ type PurgeDivergentCopy struct {
 
 func (x *PurgeDivergentCopy) Reset() {
 	*x = PurgeDivergentCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4360,7 @@ func (x *PurgeDivergentCopy) String() string {
 func (*PurgeDivergentCopy) ProtoMessage() {}
 
 func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4294,7 +4373,7 @@ func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopy.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PurgeDivergentCopy) GetOrder() *v1.PurgeOrder {
@@ -4326,7 +4405,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4338,7 +4417,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4351,7 +4430,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JoinToken) GetHash() string {
@@ -4435,7 +4514,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4526,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4539,7 @@ func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinToken.ProtoReflect.Descriptor instead.
 func (*RevokeJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RevokeJoinToken) GetHash() string {
@@ -4488,7 +4567,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4500,7 +4579,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4513,7 +4592,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UserRecord) GetUser() *v1.User {
@@ -4543,7 +4622,7 @@ type PutUser struct {
 
 func (x *PutUser) Reset() {
 	*x = PutUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4555,7 +4634,7 @@ func (x *PutUser) String() string {
 func (*PutUser) ProtoMessage() {}
 
 func (x *PutUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4568,7 +4647,7 @@ func (x *PutUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutUser.ProtoReflect.Descriptor instead.
 func (*PutUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PutUser) GetUser() *v1.User {
@@ -4604,7 +4683,7 @@ type RevokeUser struct {
 
 func (x *RevokeUser) Reset() {
 	*x = RevokeUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4616,7 +4695,7 @@ func (x *RevokeUser) String() string {
 func (*RevokeUser) ProtoMessage() {}
 
 func (x *RevokeUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4629,7 +4708,7 @@ func (x *RevokeUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUser.ProtoReflect.Descriptor instead.
 func (*RevokeUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RevokeUser) GetId() string {
@@ -4662,7 +4741,7 @@ type PutJoinToken struct {
 
 func (x *PutJoinToken) Reset() {
 	*x = PutJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +4753,7 @@ func (x *PutJoinToken) String() string {
 func (*PutJoinToken) ProtoMessage() {}
 
 func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4766,7 @@ func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJoinToken.ProtoReflect.Descriptor instead.
 func (*PutJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PutJoinToken) GetToken() *JoinToken {
@@ -4708,7 +4787,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +4799,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +4812,7 @@ func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseJoinToken.ProtoReflect.Descriptor instead.
 func (*UseJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UseJoinToken) GetHash() string {
@@ -4775,7 +4854,7 @@ type Transitions struct {
 
 func (x *Transitions) Reset() {
 	*x = Transitions{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4787,7 +4866,7 @@ func (x *Transitions) String() string {
 func (*Transitions) ProtoMessage() {}
 
 func (x *Transitions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4800,7 +4879,7 @@ func (x *Transitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transitions.ProtoReflect.Descriptor instead.
 func (*Transitions) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Transitions) GetReplicas() []*ReplicaTransition {
@@ -4890,7 +4969,7 @@ type ReplicaTransition struct {
 
 func (x *ReplicaTransition) Reset() {
 	*x = ReplicaTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +4981,7 @@ func (x *ReplicaTransition) String() string {
 func (*ReplicaTransition) ProtoMessage() {}
 
 func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +4994,7 @@ func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaTransition.ProtoReflect.Descriptor instead.
 func (*ReplicaTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ReplicaTransition) GetId() string {
@@ -5089,7 +5168,7 @@ type SnapshotTransition struct {
 
 func (x *SnapshotTransition) Reset() {
 	*x = SnapshotTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5101,7 +5180,7 @@ func (x *SnapshotTransition) String() string {
 func (*SnapshotTransition) ProtoMessage() {}
 
 func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5114,7 +5193,7 @@ func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTransition.ProtoReflect.Descriptor instead.
 func (*SnapshotTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SnapshotTransition) GetSnapshotId() string {
@@ -5178,7 +5257,7 @@ type HostTransition struct {
 
 func (x *HostTransition) Reset() {
 	*x = HostTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5190,7 +5269,7 @@ func (x *HostTransition) String() string {
 func (*HostTransition) ProtoMessage() {}
 
 func (x *HostTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5203,7 +5282,7 @@ func (x *HostTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostTransition.ProtoReflect.Descriptor instead.
 func (*HostTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *HostTransition) GetId() string {
@@ -5238,7 +5317,7 @@ type PurgeTransition struct {
 
 func (x *PurgeTransition) Reset() {
 	*x = PurgeTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5250,7 +5329,7 @@ func (x *PurgeTransition) String() string {
 func (*PurgeTransition) ProtoMessage() {}
 
 func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5342,7 @@ func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTransition.ProtoReflect.Descriptor instead.
 func (*PurgeTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *PurgeTransition) GetHostId() string {
@@ -5291,7 +5370,7 @@ type RemovalTransition struct {
 
 func (x *RemovalTransition) Reset() {
 	*x = RemovalTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5382,7 @@ func (x *RemovalTransition) String() string {
 func (*RemovalTransition) ProtoMessage() {}
 
 func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5395,7 @@ func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalTransition.ProtoReflect.Descriptor instead.
 func (*RemovalTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RemovalTransition) GetReplicaId() string {
@@ -5354,7 +5433,7 @@ type ShareTransition struct {
 
 func (x *ShareTransition) Reset() {
 	*x = ShareTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5366,7 +5445,7 @@ func (x *ShareTransition) String() string {
 func (*ShareTransition) ProtoMessage() {}
 
 func (x *ShareTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5379,7 +5458,7 @@ func (x *ShareTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTransition.ProtoReflect.Descriptor instead.
 func (*ShareTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ShareTransition) GetId() string {
@@ -5466,7 +5545,7 @@ type MirrorChange struct {
 
 func (x *MirrorChange) Reset() {
 	*x = MirrorChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5478,7 +5557,7 @@ func (x *MirrorChange) String() string {
 func (*MirrorChange) ProtoMessage() {}
 
 func (x *MirrorChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5491,7 +5570,7 @@ func (x *MirrorChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorChange.ProtoReflect.Descriptor instead.
 func (*MirrorChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *MirrorChange) GetExpectedRevision() uint64 {
@@ -5535,7 +5614,7 @@ type FoundEpochs struct {
 
 func (x *FoundEpochs) Reset() {
 	*x = FoundEpochs{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +5626,7 @@ func (x *FoundEpochs) String() string {
 func (*FoundEpochs) ProtoMessage() {}
 
 func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +5639,7 @@ func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundEpochs.ProtoReflect.Descriptor instead.
 func (*FoundEpochs) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *FoundEpochs) GetExpectedEpoch() uint64 {
@@ -5617,7 +5696,7 @@ type DismissUnknownReplica struct {
 
 func (x *DismissUnknownReplica) Reset() {
 	*x = DismissUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5629,7 +5708,7 @@ func (x *DismissUnknownReplica) String() string {
 func (*DismissUnknownReplica) ProtoMessage() {}
 
 func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5642,7 +5721,7 @@ func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DismissUnknownReplica.ProtoReflect.Descriptor instead.
 func (*DismissUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DismissUnknownReplica) GetShareId() string {
@@ -5673,7 +5752,7 @@ type CommitDemotion struct {
 
 func (x *CommitDemotion) Reset() {
 	*x = CommitDemotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5685,7 +5764,7 @@ func (x *CommitDemotion) String() string {
 func (*CommitDemotion) ProtoMessage() {}
 
 func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5698,7 +5777,7 @@ func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitDemotion.ProtoReflect.Descriptor instead.
 func (*CommitDemotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CommitDemotion) GetShareId() string {
@@ -5750,7 +5829,7 @@ type CommitSeal struct {
 
 func (x *CommitSeal) Reset() {
 	*x = CommitSeal{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5762,7 +5841,7 @@ func (x *CommitSeal) String() string {
 func (*CommitSeal) ProtoMessage() {}
 
 func (x *CommitSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5775,7 +5854,7 @@ func (x *CommitSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSeal.ProtoReflect.Descriptor instead.
 func (*CommitSeal) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CommitSeal) GetShareId() string {
@@ -5828,7 +5907,7 @@ type CommitProof struct {
 
 func (x *CommitProof) Reset() {
 	*x = CommitProof{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5840,7 +5919,7 @@ func (x *CommitProof) String() string {
 func (*CommitProof) ProtoMessage() {}
 
 func (x *CommitProof) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5853,7 +5932,7 @@ func (x *CommitProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitProof.ProtoReflect.Descriptor instead.
 func (*CommitProof) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CommitProof) GetShareId() string {
@@ -5917,7 +5996,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5929,7 +6008,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5942,7 +6021,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Activate) GetShareId() string {
@@ -5999,7 +6078,7 @@ type AcknowledgeLoss struct {
 
 func (x *AcknowledgeLoss) Reset() {
 	*x = AcknowledgeLoss{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6011,7 +6090,7 @@ func (x *AcknowledgeLoss) String() string {
 func (*AcknowledgeLoss) ProtoMessage() {}
 
 func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6024,7 +6103,7 @@ func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLoss.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLoss) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AcknowledgeLoss) GetShareId() string {
@@ -6051,7 +6130,7 @@ type CheckHash struct {
 
 func (x *CheckHash) Reset() {
 	*x = CheckHash{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6063,7 +6142,7 @@ func (x *CheckHash) String() string {
 func (*CheckHash) ProtoMessage() {}
 
 func (x *CheckHash) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6076,7 +6155,7 @@ func (x *CheckHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHash.ProtoReflect.Descriptor instead.
 func (*CheckHash) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CheckHash) GetIndex() uint64 {
@@ -6102,7 +6181,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6114,7 +6193,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6127,7 +6206,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -6147,7 +6226,7 @@ type SetCommandVersion struct {
 
 func (x *SetCommandVersion) Reset() {
 	*x = SetCommandVersion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6159,7 +6238,7 @@ func (x *SetCommandVersion) String() string {
 func (*SetCommandVersion) ProtoMessage() {}
 
 func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6172,7 +6251,7 @@ func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCommandVersion.ProtoReflect.Descriptor instead.
 func (*SetCommandVersion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetCommandVersion) GetVersion() uint32 {
@@ -6198,7 +6277,7 @@ type SetLeaseWait struct {
 
 func (x *SetLeaseWait) Reset() {
 	*x = SetLeaseWait{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6210,7 +6289,7 @@ func (x *SetLeaseWait) String() string {
 func (*SetLeaseWait) ProtoMessage() {}
 
 func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6223,7 +6302,7 @@ func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseWait.ProtoReflect.Descriptor instead.
 func (*SetLeaseWait) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetLeaseWait) GetWait() *durationpb.Duration {
@@ -6256,7 +6335,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6268,7 +6347,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6281,7 +6360,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -6364,7 +6443,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6376,7 +6455,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6389,7 +6468,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -6716,7 +6795,7 @@ type KeptAudit struct {
 
 func (x *KeptAudit) Reset() {
 	*x = KeptAudit{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6728,7 +6807,7 @@ func (x *KeptAudit) String() string {
 func (*KeptAudit) ProtoMessage() {}
 
 func (x *KeptAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6741,7 +6820,7 @@ func (x *KeptAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAudit.ProtoReflect.Descriptor instead.
 func (*KeptAudit) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *KeptAudit) GetRecord() *v1.AuditRecord {
@@ -6769,7 +6848,7 @@ type PurgeUnknownReplica struct {
 
 func (x *PurgeUnknownReplica) Reset() {
 	*x = PurgeUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6781,7 +6860,7 @@ func (x *PurgeUnknownReplica) String() string {
 func (*PurgeUnknownReplica) ProtoMessage() {}
 
 func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6794,7 +6873,7 @@ func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplica.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
@@ -6816,7 +6895,7 @@ type IsolationChange struct {
 
 func (x *IsolationChange) Reset() {
 	*x = IsolationChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6828,7 +6907,7 @@ func (x *IsolationChange) String() string {
 func (*IsolationChange) ProtoMessage() {}
 
 func (x *IsolationChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6841,7 +6920,7 @@ func (x *IsolationChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IsolationChange.ProtoReflect.Descriptor instead.
 func (*IsolationChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *IsolationChange) GetTo() v1.OnIsolation {
@@ -6874,7 +6953,7 @@ type DeleteNetwork struct {
 
 func (x *DeleteNetwork) Reset() {
 	*x = DeleteNetwork{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6886,7 +6965,7 @@ func (x *DeleteNetwork) String() string {
 func (*DeleteNetwork) ProtoMessage() {}
 
 func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6899,7 +6978,7 @@ func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNetwork.ProtoReflect.Descriptor instead.
 func (*DeleteNetwork) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{77}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeleteNetwork) GetId() string {
@@ -6929,7 +7008,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6941,7 +7020,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6954,7 +7033,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{78}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ChangeGroup) GetGroupId() string {
@@ -7017,7 +7096,7 @@ type MemberCopy struct {
 
 func (x *MemberCopy) Reset() {
 	*x = MemberCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7029,7 +7108,7 @@ func (x *MemberCopy) String() string {
 func (*MemberCopy) ProtoMessage() {}
 
 func (x *MemberCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7042,7 +7121,7 @@ func (x *MemberCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberCopy.ProtoReflect.Descriptor instead.
 func (*MemberCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{79}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MemberCopy) GetShareId() string {
@@ -7070,7 +7149,7 @@ type SetReplicaOffsite struct {
 
 func (x *SetReplicaOffsite) Reset() {
 	*x = SetReplicaOffsite{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7082,7 +7161,7 @@ func (x *SetReplicaOffsite) String() string {
 func (*SetReplicaOffsite) ProtoMessage() {}
 
 func (x *SetReplicaOffsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7095,7 +7174,7 @@ func (x *SetReplicaOffsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaOffsite.ProtoReflect.Descriptor instead.
 func (*SetReplicaOffsite) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{80}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SetReplicaOffsite) GetId() string {
@@ -7127,7 +7206,7 @@ type BeginRecovery struct {
 
 func (x *BeginRecovery) Reset() {
 	*x = BeginRecovery{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7139,7 +7218,7 @@ func (x *BeginRecovery) String() string {
 func (*BeginRecovery) ProtoMessage() {}
 
 func (x *BeginRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7152,7 +7231,7 @@ func (x *BeginRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRecovery.ProtoReflect.Descriptor instead.
 func (*BeginRecovery) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{81}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *BeginRecovery) GetFromReplicaId() string {
@@ -7196,7 +7275,7 @@ type EndRecovery struct {
 
 func (x *EndRecovery) Reset() {
 	*x = EndRecovery{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7208,7 +7287,7 @@ func (x *EndRecovery) String() string {
 func (*EndRecovery) ProtoMessage() {}
 
 func (x *EndRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7221,7 +7300,7 @@ func (x *EndRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecovery.ProtoReflect.Descriptor instead.
 func (*EndRecovery) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{82}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *EndRecovery) GetShareId() string {
@@ -7249,7 +7328,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xd6(\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\x9e)\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -7341,7 +7420,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\fchange_group\x18\xca\x02 \x01(\v2\x19.tarn.raft.v1.ChangeGroupH\x00R\vchangeGroup\x12R\n" +
 	"\x13set_replica_offsite\x18\xd4\x02 \x01(\v2\x1f.tarn.raft.v1.SetReplicaOffsiteH\x00R\x11setReplicaOffsite\x12E\n" +
 	"\x0ebegin_recovery\x18\xd5\x02 \x01(\v2\x1b.tarn.raft.v1.BeginRecoveryH\x00R\rbeginRecovery\x12?\n" +
-	"\fend_recovery\x18\xd6\x02 \x01(\v2\x19.tarn.raft.v1.EndRecoveryH\x00R\vendRecoveryB\x06\n" +
+	"\fend_recovery\x18\xd6\x02 \x01(\v2\x19.tarn.raft.v1.EndRecoveryH\x00R\vendRecovery\x12F\n" +
+	"\x0fend_host_shares\x18\xde\x02 \x01(\v2\x1b.tarn.raft.v1.EndHostSharesH\x00R\rendHostSharesB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -7413,11 +7493,12 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x05_nameB\x0e\n" +
 	"\f_descriptionB\f\n" +
 	"\n" +
-	"_is_public\"v\n" +
+	"_is_public\"\x89\x01\n" +
 	"\rSetShareSpecs\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12(\n" +
-	"\apromise\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\apromise\"`\n" +
+	"\apromise\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\apromise\x12\x11\n" +
+	"\x03now\x18\xde\x02 \x01(\bR\x03now\"`\n" +
 	"\vDeleteShare\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x14\n" +
@@ -7461,10 +7542,13 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10replace_metadata\x18\x04 \x01(\bR\x0freplaceMetadata\x1a>\n" +
 	"\x10SetMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"4\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"G\n" +
 	"\x0eSetReplicaKeep\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04keep\x18\x02 \x01(\tR\x04keep\"b\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x11\n" +
+	"\x03now\x18\xde\x02 \x01(\bR\x03now\"(\n" +
+	"\rEndHostShares\x12\x17\n" +
+	"\ahost_id\x18\x01 \x01(\tR\x06hostId\"b\n" +
 	"\rDeleteReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x14\n" +
@@ -7854,7 +7938,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -7877,123 +7961,124 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*CreateReplica)(nil),         // 18: tarn.raft.v1.CreateReplica
 	(*UpdateReplicaMetadata)(nil), // 19: tarn.raft.v1.UpdateReplicaMetadata
 	(*SetReplicaKeep)(nil),        // 20: tarn.raft.v1.SetReplicaKeep
-	(*DeleteReplica)(nil),         // 21: tarn.raft.v1.DeleteReplica
-	(*UnmanageReplica)(nil),       // 22: tarn.raft.v1.UnmanageReplica
-	(*PromoteReplica)(nil),        // 23: tarn.raft.v1.PromoteReplica
-	(*BeginPromotion)(nil),        // 24: tarn.raft.v1.BeginPromotion
-	(*CancelPromotion)(nil),       // 25: tarn.raft.v1.CancelPromotion
-	(*ResyncReplica)(nil),         // 26: tarn.raft.v1.ResyncReplica
-	(*ResetReplicaStatus)(nil),    // 27: tarn.raft.v1.ResetReplicaStatus
-	(*ResetReplicaState)(nil),     // 28: tarn.raft.v1.ResetReplicaState
-	(*CreateSnapshot)(nil),        // 29: tarn.raft.v1.CreateSnapshot
-	(*UpdateSnapshot)(nil),        // 30: tarn.raft.v1.UpdateSnapshot
-	(*DeleteSnapshot)(nil),        // 31: tarn.raft.v1.DeleteSnapshot
-	(*UnmanageSnapshot)(nil),      // 32: tarn.raft.v1.UnmanageSnapshot
-	(*ResetSnapshotStatus)(nil),   // 33: tarn.raft.v1.ResetSnapshotStatus
-	(*AllowAccess)(nil),           // 34: tarn.raft.v1.AllowAccess
-	(*UpdateAccess)(nil),          // 35: tarn.raft.v1.UpdateAccess
-	(*DenyAccess)(nil),            // 36: tarn.raft.v1.DenyAccess
-	(*CreateLock)(nil),            // 37: tarn.raft.v1.CreateLock
-	(*UpdateLock)(nil),            // 38: tarn.raft.v1.UpdateLock
-	(*DeleteLock)(nil),            // 39: tarn.raft.v1.DeleteLock
-	(*PutQuota)(nil),              // 40: tarn.raft.v1.PutQuota
-	(*ResetQuota)(nil),            // 41: tarn.raft.v1.ResetQuota
-	(*DeleteMessage)(nil),         // 42: tarn.raft.v1.DeleteMessage
-	(*RegisterHost)(nil),          // 43: tarn.raft.v1.RegisterHost
-	(*SetHostAdminState)(nil),     // 44: tarn.raft.v1.SetHostAdminState
-	(*RemoveHost)(nil),            // 45: tarn.raft.v1.RemoveHost
-	(*PurgeDivergentCopy)(nil),    // 46: tarn.raft.v1.PurgeDivergentCopy
-	(*JoinToken)(nil),             // 47: tarn.raft.v1.JoinToken
-	(*RevokeJoinToken)(nil),       // 48: tarn.raft.v1.RevokeJoinToken
-	(*UserRecord)(nil),            // 49: tarn.raft.v1.UserRecord
-	(*PutUser)(nil),               // 50: tarn.raft.v1.PutUser
-	(*RevokeUser)(nil),            // 51: tarn.raft.v1.RevokeUser
-	(*PutJoinToken)(nil),          // 52: tarn.raft.v1.PutJoinToken
-	(*UseJoinToken)(nil),          // 53: tarn.raft.v1.UseJoinToken
-	(*Transitions)(nil),           // 54: tarn.raft.v1.Transitions
-	(*ReplicaTransition)(nil),     // 55: tarn.raft.v1.ReplicaTransition
-	(*SnapshotTransition)(nil),    // 56: tarn.raft.v1.SnapshotTransition
-	(*HostTransition)(nil),        // 57: tarn.raft.v1.HostTransition
-	(*PurgeTransition)(nil),       // 58: tarn.raft.v1.PurgeTransition
-	(*RemovalTransition)(nil),     // 59: tarn.raft.v1.RemovalTransition
-	(*ShareTransition)(nil),       // 60: tarn.raft.v1.ShareTransition
-	(*MirrorChange)(nil),          // 61: tarn.raft.v1.MirrorChange
-	(*FoundEpochs)(nil),           // 62: tarn.raft.v1.FoundEpochs
-	(*DismissUnknownReplica)(nil), // 63: tarn.raft.v1.DismissUnknownReplica
-	(*CommitDemotion)(nil),        // 64: tarn.raft.v1.CommitDemotion
-	(*CommitSeal)(nil),            // 65: tarn.raft.v1.CommitSeal
-	(*CommitProof)(nil),           // 66: tarn.raft.v1.CommitProof
-	(*Activate)(nil),              // 67: tarn.raft.v1.Activate
-	(*AcknowledgeLoss)(nil),       // 68: tarn.raft.v1.AcknowledgeLoss
-	(*CheckHash)(nil),             // 69: tarn.raft.v1.CheckHash
-	(*InitCluster)(nil),           // 70: tarn.raft.v1.InitCluster
-	(*SetCommandVersion)(nil),     // 71: tarn.raft.v1.SetCommandVersion
-	(*SetLeaseWait)(nil),          // 72: tarn.raft.v1.SetLeaseWait
-	(*SnapshotHeader)(nil),        // 73: tarn.raft.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 74: tarn.raft.v1.SnapshotRecord
-	(*KeptAudit)(nil),             // 75: tarn.raft.v1.KeptAudit
-	(*PurgeUnknownReplica)(nil),   // 76: tarn.raft.v1.PurgeUnknownReplica
-	(*IsolationChange)(nil),       // 77: tarn.raft.v1.IsolationChange
-	(*DeleteNetwork)(nil),         // 78: tarn.raft.v1.DeleteNetwork
-	(*ChangeGroup)(nil),           // 79: tarn.raft.v1.ChangeGroup
-	(*MemberCopy)(nil),            // 80: tarn.raft.v1.MemberCopy
-	(*SetReplicaOffsite)(nil),     // 81: tarn.raft.v1.SetReplicaOffsite
-	(*BeginRecovery)(nil),         // 82: tarn.raft.v1.BeginRecovery
-	(*EndRecovery)(nil),           // 83: tarn.raft.v1.EndRecovery
-	nil,                           // 84: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 85: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 86: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 87: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 88: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 89: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 90: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 91: tarn.raft.v1.EndRecovery.HeadsEntry
-	(*timestamppb.Timestamp)(nil), // 92: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 93: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 94: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 95: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 96: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 97: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 98: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 99: tarn.v1.Share
-	(*v1.Replica)(nil),            // 100: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 101: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 102: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 103: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 104: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 105: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 106: tarn.v1.User
-	(*v1.Lock)(nil),               // 107: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 108: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 109: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 110: google.protobuf.Duration
-	(v1.Status)(0),                // 111: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 112: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 113: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 114: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 115: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 116: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 117: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 118: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 119: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 120: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 121: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 122: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 123: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 124: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 125: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 126: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 127: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 128: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 129: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 130: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 131: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 132: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 133: tarn.v1.TreeDataset
-	(*v1.Offsite)(nil),            // 134: tarn.v1.Offsite
+	(*EndHostShares)(nil),         // 21: tarn.raft.v1.EndHostShares
+	(*DeleteReplica)(nil),         // 22: tarn.raft.v1.DeleteReplica
+	(*UnmanageReplica)(nil),       // 23: tarn.raft.v1.UnmanageReplica
+	(*PromoteReplica)(nil),        // 24: tarn.raft.v1.PromoteReplica
+	(*BeginPromotion)(nil),        // 25: tarn.raft.v1.BeginPromotion
+	(*CancelPromotion)(nil),       // 26: tarn.raft.v1.CancelPromotion
+	(*ResyncReplica)(nil),         // 27: tarn.raft.v1.ResyncReplica
+	(*ResetReplicaStatus)(nil),    // 28: tarn.raft.v1.ResetReplicaStatus
+	(*ResetReplicaState)(nil),     // 29: tarn.raft.v1.ResetReplicaState
+	(*CreateSnapshot)(nil),        // 30: tarn.raft.v1.CreateSnapshot
+	(*UpdateSnapshot)(nil),        // 31: tarn.raft.v1.UpdateSnapshot
+	(*DeleteSnapshot)(nil),        // 32: tarn.raft.v1.DeleteSnapshot
+	(*UnmanageSnapshot)(nil),      // 33: tarn.raft.v1.UnmanageSnapshot
+	(*ResetSnapshotStatus)(nil),   // 34: tarn.raft.v1.ResetSnapshotStatus
+	(*AllowAccess)(nil),           // 35: tarn.raft.v1.AllowAccess
+	(*UpdateAccess)(nil),          // 36: tarn.raft.v1.UpdateAccess
+	(*DenyAccess)(nil),            // 37: tarn.raft.v1.DenyAccess
+	(*CreateLock)(nil),            // 38: tarn.raft.v1.CreateLock
+	(*UpdateLock)(nil),            // 39: tarn.raft.v1.UpdateLock
+	(*DeleteLock)(nil),            // 40: tarn.raft.v1.DeleteLock
+	(*PutQuota)(nil),              // 41: tarn.raft.v1.PutQuota
+	(*ResetQuota)(nil),            // 42: tarn.raft.v1.ResetQuota
+	(*DeleteMessage)(nil),         // 43: tarn.raft.v1.DeleteMessage
+	(*RegisterHost)(nil),          // 44: tarn.raft.v1.RegisterHost
+	(*SetHostAdminState)(nil),     // 45: tarn.raft.v1.SetHostAdminState
+	(*RemoveHost)(nil),            // 46: tarn.raft.v1.RemoveHost
+	(*PurgeDivergentCopy)(nil),    // 47: tarn.raft.v1.PurgeDivergentCopy
+	(*JoinToken)(nil),             // 48: tarn.raft.v1.JoinToken
+	(*RevokeJoinToken)(nil),       // 49: tarn.raft.v1.RevokeJoinToken
+	(*UserRecord)(nil),            // 50: tarn.raft.v1.UserRecord
+	(*PutUser)(nil),               // 51: tarn.raft.v1.PutUser
+	(*RevokeUser)(nil),            // 52: tarn.raft.v1.RevokeUser
+	(*PutJoinToken)(nil),          // 53: tarn.raft.v1.PutJoinToken
+	(*UseJoinToken)(nil),          // 54: tarn.raft.v1.UseJoinToken
+	(*Transitions)(nil),           // 55: tarn.raft.v1.Transitions
+	(*ReplicaTransition)(nil),     // 56: tarn.raft.v1.ReplicaTransition
+	(*SnapshotTransition)(nil),    // 57: tarn.raft.v1.SnapshotTransition
+	(*HostTransition)(nil),        // 58: tarn.raft.v1.HostTransition
+	(*PurgeTransition)(nil),       // 59: tarn.raft.v1.PurgeTransition
+	(*RemovalTransition)(nil),     // 60: tarn.raft.v1.RemovalTransition
+	(*ShareTransition)(nil),       // 61: tarn.raft.v1.ShareTransition
+	(*MirrorChange)(nil),          // 62: tarn.raft.v1.MirrorChange
+	(*FoundEpochs)(nil),           // 63: tarn.raft.v1.FoundEpochs
+	(*DismissUnknownReplica)(nil), // 64: tarn.raft.v1.DismissUnknownReplica
+	(*CommitDemotion)(nil),        // 65: tarn.raft.v1.CommitDemotion
+	(*CommitSeal)(nil),            // 66: tarn.raft.v1.CommitSeal
+	(*CommitProof)(nil),           // 67: tarn.raft.v1.CommitProof
+	(*Activate)(nil),              // 68: tarn.raft.v1.Activate
+	(*AcknowledgeLoss)(nil),       // 69: tarn.raft.v1.AcknowledgeLoss
+	(*CheckHash)(nil),             // 70: tarn.raft.v1.CheckHash
+	(*InitCluster)(nil),           // 71: tarn.raft.v1.InitCluster
+	(*SetCommandVersion)(nil),     // 72: tarn.raft.v1.SetCommandVersion
+	(*SetLeaseWait)(nil),          // 73: tarn.raft.v1.SetLeaseWait
+	(*SnapshotHeader)(nil),        // 74: tarn.raft.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 75: tarn.raft.v1.SnapshotRecord
+	(*KeptAudit)(nil),             // 76: tarn.raft.v1.KeptAudit
+	(*PurgeUnknownReplica)(nil),   // 77: tarn.raft.v1.PurgeUnknownReplica
+	(*IsolationChange)(nil),       // 78: tarn.raft.v1.IsolationChange
+	(*DeleteNetwork)(nil),         // 79: tarn.raft.v1.DeleteNetwork
+	(*ChangeGroup)(nil),           // 80: tarn.raft.v1.ChangeGroup
+	(*MemberCopy)(nil),            // 81: tarn.raft.v1.MemberCopy
+	(*SetReplicaOffsite)(nil),     // 82: tarn.raft.v1.SetReplicaOffsite
+	(*BeginRecovery)(nil),         // 83: tarn.raft.v1.BeginRecovery
+	(*EndRecovery)(nil),           // 84: tarn.raft.v1.EndRecovery
+	nil,                           // 85: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 86: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 87: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 88: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 89: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 90: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 91: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 92: tarn.raft.v1.EndRecovery.HeadsEntry
+	(*timestamppb.Timestamp)(nil), // 93: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 94: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 95: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 96: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 97: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 98: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 99: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 100: tarn.v1.Share
+	(*v1.Replica)(nil),            // 101: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 102: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 103: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 104: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 105: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 106: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 107: tarn.v1.User
+	(*v1.Lock)(nil),               // 108: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 109: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 110: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 111: google.protobuf.Duration
+	(v1.Status)(0),                // 112: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 113: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 114: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 115: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 116: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 117: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 118: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 119: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 120: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 121: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 122: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 123: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 124: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 125: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 126: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 127: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 128: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 129: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 130: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 131: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 132: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 133: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 134: tarn.v1.TreeDataset
+	(*v1.Offsite)(nil),            // 135: tarn.v1.Offsite
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	92,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	93,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8005,192 +8090,193 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	17,  // 9: tarn.raft.v1.Command.reset_share_status:type_name -> tarn.raft.v1.ResetShareStatus
 	18,  // 10: tarn.raft.v1.Command.create_replica:type_name -> tarn.raft.v1.CreateReplica
 	19,  // 11: tarn.raft.v1.Command.update_replica_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata
-	21,  // 12: tarn.raft.v1.Command.delete_replica:type_name -> tarn.raft.v1.DeleteReplica
-	23,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
-	25,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
-	26,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
-	27,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
-	28,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
-	29,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
-	30,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
-	31,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
-	33,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
-	34,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
-	35,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
-	36,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
-	40,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
-	41,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
-	42,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
-	43,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
-	44,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
-	45,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
-	52,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
-	53,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
-	22,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
+	22,  // 12: tarn.raft.v1.Command.delete_replica:type_name -> tarn.raft.v1.DeleteReplica
+	24,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
+	26,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
+	27,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
+	28,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
+	29,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
+	30,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
+	31,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
+	32,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
+	34,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
+	35,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
+	36,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
+	37,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
+	41,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
+	42,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
+	43,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
+	44,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
+	45,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
+	46,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
+	53,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
+	54,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
+	23,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
 	16,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
-	32,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
-	54,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
-	24,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
-	64,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
-	65,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
-	66,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
-	67,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
-	69,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
-	70,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
-	46,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
-	76,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
-	71,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
-	50,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
-	51,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
-	63,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
-	72,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
-	68,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
+	33,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
+	55,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
+	25,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
+	65,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
+	66,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
+	67,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
+	68,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
+	70,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
+	71,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
+	47,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
+	77,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
+	72,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
+	51,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
+	52,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
+	64,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
+	73,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
+	69,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
 	10,  // 52: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
-	48,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
+	49,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
 	12,  // 54: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
 	13,  // 55: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
 	14,  // 56: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
-	37,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
-	38,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
-	39,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	93,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	94,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
-	78,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
-	78,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	95,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	96,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	97,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
+	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
+	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
+	94,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	95,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	79,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
+	79,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
+	96,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	97,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	98,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
-	79,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
-	81,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
-	82,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
-	83,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
-	92,  // 72: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 73: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	98,  // 74: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	99,  // 75: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	100, // 76: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	101, // 77: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	102, // 78: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	103, // 79: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	104, // 80: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	105, // 81: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	106, // 82: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	107, // 83: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	108, // 84: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	93,  // 85: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	94,  // 86: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	109, // 87: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	98,  // 88: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	99,  // 89: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	100, // 90: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	84,  // 91: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	99,  // 92: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	110, // 93: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	92,  // 94: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	111, // 95: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	100, // 96: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	85,  // 97: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	100, // 98: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	86,  // 99: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	112, // 100: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	113, // 101: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	110, // 102: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	110, // 103: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	111, // 104: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	114, // 105: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	110, // 106: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	101, // 107: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	87,  // 108: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	115, // 109: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	111, // 110: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	102, // 111: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	107, // 112: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	116, // 113: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	115, // 114: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	107, // 115: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	117, // 116: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	103, // 117: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	104, // 118: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	118, // 119: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	119, // 120: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	105, // 121: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	92,  // 122: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	92,  // 123: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	106, // 124: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	106, // 125: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	47,  // 126: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	55,  // 127: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	56,  // 128: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	57,  // 129: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	60,  // 130: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	120, // 131: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	58,  // 132: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	59,  // 133: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	111, // 134: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	114, // 135: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	121, // 136: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	122, // 137: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	92,  // 138: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	123, // 139: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	124, // 140: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	92,  // 141: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	92,  // 142: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	111, // 143: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	92,  // 144: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	125, // 145: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	125, // 146: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	111, // 147: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	62,  // 148: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	77,  // 149: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	61,  // 150: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 151: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	126, // 152: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	92,  // 153: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	92,  // 154: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	127, // 155: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	128, // 156: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	120, // 157: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	67,  // 158: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	110, // 159: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	92,  // 160: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	110, // 161: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	98,  // 162: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	99,  // 163: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	100, // 164: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	101, // 165: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	129, // 166: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	102, // 167: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	103, // 168: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	120, // 169: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	104, // 170: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	47,  // 171: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	130, // 172: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	49,  // 173: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 174: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	75,  // 175: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	105, // 176: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	107, // 177: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	95,  // 178: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	97,  // 179: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	93,  // 180: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	94,  // 181: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	130, // 182: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	131, // 183: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	105, // 184: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	132, // 185: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	133, // 186: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	88,  // 187: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	80,  // 188: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	89,  // 189: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	134, // 190: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	90,  // 191: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	91,  // 192: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	193, // [193:193] is the sub-list for method output_type
-	193, // [193:193] is the sub-list for method input_type
-	193, // [193:193] is the sub-list for extension type_name
-	193, // [193:193] is the sub-list for extension extendee
-	0,   // [0:193] is the sub-list for field type_name
+	80,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
+	82,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
+	83,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
+	84,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
+	21,  // 72: tarn.raft.v1.Command.end_host_shares:type_name -> tarn.raft.v1.EndHostShares
+	93,  // 73: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 74: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	99,  // 75: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	100, // 76: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	101, // 77: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	102, // 78: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	103, // 79: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	104, // 80: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	105, // 81: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	106, // 82: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	107, // 83: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	108, // 84: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	109, // 85: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	94,  // 86: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	95,  // 87: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	110, // 88: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	99,  // 89: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	100, // 90: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	101, // 91: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	85,  // 92: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	100, // 93: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	111, // 94: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	93,  // 95: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	112, // 96: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	101, // 97: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	86,  // 98: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	101, // 99: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	87,  // 100: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	113, // 101: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	114, // 102: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	111, // 103: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	111, // 104: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	112, // 105: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	115, // 106: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	111, // 107: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	102, // 108: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	88,  // 109: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	116, // 110: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	112, // 111: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	103, // 112: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	108, // 113: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	117, // 114: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	116, // 115: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	108, // 116: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	118, // 117: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	104, // 118: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	105, // 119: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	119, // 120: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	120, // 121: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	106, // 122: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	93,  // 123: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	93,  // 124: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	107, // 125: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	107, // 126: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	48,  // 127: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	56,  // 128: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	57,  // 129: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	58,  // 130: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	61,  // 131: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	121, // 132: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	59,  // 133: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	60,  // 134: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	112, // 135: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	115, // 136: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	122, // 137: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	123, // 138: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	93,  // 139: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	124, // 140: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	125, // 141: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	93,  // 142: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	93,  // 143: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	112, // 144: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	93,  // 145: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	126, // 146: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	126, // 147: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	112, // 148: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	63,  // 149: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	78,  // 150: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	62,  // 151: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 152: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	127, // 153: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	93,  // 154: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	93,  // 155: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	128, // 156: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	129, // 157: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	121, // 158: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	68,  // 159: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	111, // 160: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	93,  // 161: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	111, // 162: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	99,  // 163: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	100, // 164: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	101, // 165: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	102, // 166: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	130, // 167: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	103, // 168: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	104, // 169: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	121, // 170: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	105, // 171: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	48,  // 172: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	131, // 173: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	50,  // 174: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 175: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	76,  // 176: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	106, // 177: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	108, // 178: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	96,  // 179: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	98,  // 180: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	94,  // 181: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	95,  // 182: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	131, // 183: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	132, // 184: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	106, // 185: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	133, // 186: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	134, // 187: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	89,  // 188: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	81,  // 189: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	90,  // 190: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	135, // 191: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	91,  // 192: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	92,  // 193: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	194, // [194:194] is the sub-list for method output_type
+	194, // [194:194] is the sub-list for method input_type
+	194, // [194:194] is the sub-list for extension type_name
+	194, // [194:194] is the sub-list for extension extendee
+	0,   // [0:194] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -8269,6 +8355,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_SetReplicaOffsite)(nil),
 		(*Command_BeginRecovery)(nil),
 		(*Command_EndRecovery)(nil),
+		(*Command_EndHostShares)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -8286,10 +8373,10 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*KeptOutcome_ShareNetwork)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[8].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[29].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[37].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[54].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[73].OneofWrappers = []any{
+	file_tarn_raft_v1_command_proto_msgTypes[30].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[38].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[55].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[74].OneofWrappers = []any{
 		(*SnapshotRecord_ShareType)(nil),
 		(*SnapshotRecord_Share)(nil),
 		(*SnapshotRecord_Replica)(nil),
@@ -8317,7 +8404,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   91,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -42,6 +42,8 @@ const (
 	AgentServiceReportProcedure = "/tarn.v1.AgentService/Report"
 	// AgentServiceRenewLeaseProcedure is the fully-qualified name of the AgentService's RenewLease RPC.
 	AgentServiceRenewLeaseProcedure = "/tarn.v1.AgentService/RenewLease"
+	// AgentServiceLeaveProcedure is the fully-qualified name of the AgentService's Leave RPC.
+	AgentServiceLeaveProcedure = "/tarn.v1.AgentService/Leave"
 )
 
 // AgentServiceClient is a client for the tarn.v1.AgentService service.
@@ -60,6 +62,9 @@ type AgentServiceClient interface {
 	// which it SENT the request. Only the leader answers, after a quorum round that began after the
 	// request arrived.
 	RenewLease(context.Context, *v1.RenewLeaseRequest) (*v1.RenewLeaseResponse, error)
+	// Leave ends the shares whose active replica is on the host, so that none of their copies can be promoted. All
+	// datasets stay. `tarn setup --leave` calls it after the agent has stopped.
+	Leave(context.Context, *v1.LeaveRequest) (*v1.LeaveResponse, error)
 }
 
 // NewAgentServiceClient constructs a client for the tarn.v1.AgentService service. By default, it
@@ -97,6 +102,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("RenewLease")),
 			connect.WithClientOptions(opts...),
 		),
+		leave: connect.NewClient[v1.LeaveRequest, v1.LeaveResponse](
+			httpClient,
+			baseURL+AgentServiceLeaveProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("Leave")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -106,6 +117,7 @@ type agentServiceClient struct {
 	assignments *connect.Client[v1.AssignmentsRequest, v1.AssignmentsResponse]
 	report      *connect.Client[v1.ReportRequest, v1.ReportResponse]
 	renewLease  *connect.Client[v1.RenewLeaseRequest, v1.RenewLeaseResponse]
+	leave       *connect.Client[v1.LeaveRequest, v1.LeaveResponse]
 }
 
 // Register calls tarn.v1.AgentService.Register.
@@ -144,6 +156,15 @@ func (c *agentServiceClient) RenewLease(ctx context.Context, req *v1.RenewLeaseR
 	return nil, err
 }
 
+// Leave calls tarn.v1.AgentService.Leave.
+func (c *agentServiceClient) Leave(ctx context.Context, req *v1.LeaveRequest) (*v1.LeaveResponse, error) {
+	response, err := c.leave.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // AgentServiceHandler is an implementation of the tarn.v1.AgentService service.
 type AgentServiceHandler interface {
 	// Register announces the host and its pools. It is idempotent; the agent calls it at every start and
@@ -160,6 +181,9 @@ type AgentServiceHandler interface {
 	// which it SENT the request. Only the leader answers, after a quorum round that began after the
 	// request arrived.
 	RenewLease(context.Context, *v1.RenewLeaseRequest) (*v1.RenewLeaseResponse, error)
+	// Leave ends the shares whose active replica is on the host, so that none of their copies can be promoted. All
+	// datasets stay. `tarn setup --leave` calls it after the agent has stopped.
+	Leave(context.Context, *v1.LeaveRequest) (*v1.LeaveResponse, error)
 }
 
 // NewAgentServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -193,6 +217,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("RenewLease")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceLeaveHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceLeaveProcedure,
+		svc.Leave,
+		connect.WithSchema(agentServiceMethods.ByName("Leave")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.AgentService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case AgentServiceRegisterProcedure:
@@ -203,6 +233,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceReportHandler.ServeHTTP(w, r)
 		case AgentServiceRenewLeaseProcedure:
 			agentServiceRenewLeaseHandler.ServeHTTP(w, r)
+		case AgentServiceLeaveProcedure:
+			agentServiceLeaveHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -226,4 +258,8 @@ func (UnimplementedAgentServiceHandler) Report(context.Context, *v1.ReportReques
 
 func (UnimplementedAgentServiceHandler) RenewLease(context.Context, *v1.RenewLeaseRequest) (*v1.RenewLeaseResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.AgentService.RenewLease is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) Leave(context.Context, *v1.LeaveRequest) (*v1.LeaveResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.AgentService.Leave is not implemented"))
 }

@@ -1,0 +1,130 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"tarn/controlplane/assignment"
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// A share is unprotected if its best copy is behind by staleRPOs times its RPO and by leastStale, or if it has
+// lacked a complete copy for longestWithoutCopy.
+const (
+	staleRPOs          = 3
+	leastStale         = 5 * time.Minute
+	longestWithoutCopy = 24 * time.Hour
+)
+
+// checkCopies adds a problem if a share has fewer complete copies than its extra specs require, or if they no
+// longer protect it.
+func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
+	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
+	if s.GetIsSoftDeleted() || isBeingRemoved(owner) {
+		return
+	}
+	copies := slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return r.GetId() == owner.GetId() || isBeingRemoved(r) })
+	complete := slices.ContainsFunc(copies, func(r *tarnv1.Replica) bool { return r.GetLaunchedAt() != nil })
+	if raftfsm.Mirrored(s) {
+		complete = len(raftfsm.InSlots(s, raftfsm.SlotComplete)) > 1
+	}
+	if !complete {
+		t.out.SharesWithoutCopy++
+	}
+	wanted := raftfsm.WantedReplicas(s)
+	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1 {
+		return
+	}
+	if (len(replicas) < wanted || slices.ContainsFunc(replicas, raftfsm.IsOffsite)) && wanted > 0 && t.shortfall()(s) != nil {
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, about: aboutShare(s), command: "tarn runbook share without a copy"},
+			"%s has %d of the %d replicas that tarn:replicas asks for: %s. See `tarn runbook share without a copy`.", t.shareText(s), len(replicas), wanted, ended(t.shortfall()(s).Error()))
+	} else if !complete {
+		t.addNoCopy(s, copies)
+	}
+	if complete {
+		t.checkBestCopy(s, copies)
+	} else {
+		t.checkLongWithoutCopy(s, owner, copies)
+	}
+}
+
+func (t *tally) addNoCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s), command: "tarn replica create " + s.GetId() + " --wait"}
+	switch {
+	case len(copies) == 0 && raftfsm.Mirrored(s):
+		t.addProblem(f, "%s is unprotected: it has a single replica. Run `tarn replica create %s --wait` to make two more.", t.shareText(s), t.shareRef(s))
+	case len(copies) == 0:
+		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))
+	case raftfsm.Mirrored(s):
+		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica list --share "+s.GetId()
+		t.addProblem(f, "%s is unprotected: its new replicas are not filled yet. Run `tarn replica list --share %s` to see them.", t.shareText(s), t.shareRef(s))
+	default:
+		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica show "+copies[0].GetId()
+		t.addProblem(f, "%s has no complete copy yet: its first transfer has not ended. Run `tarn replica show %s` to see how far it is.", t.shareText(s), t.replicaRef(s, copies[0]))
+	}
+}
+
+// checkLongWithoutCopy adds a problem for a share that has lacked a complete copy for a day, unless a first
+// transfer makes progress.
+func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarnv1.Replica) {
+	since := cmp.Or(s.GetCopyRemovedAt(), owner.GetLaunchedAt())
+	filling := func(r *tarnv1.Replica) bool {
+		report := t.lastReport(r)
+		return report != nil && report.GetError() == nil && (report.GetTransfer() != nil || report.GetReady() || report.GetMirror().GetBrickRunning())
+	}
+	if !t.leads || t.now.Sub(since.AsTime()) < longestWithoutCopy || slices.ContainsFunc(copies, filling) || len(copies) == 0 && t.waitsForGroup(s) {
+		return
+	}
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: since, command: "tarn replica create " + s.GetId() + " --wait"}
+	advice := fmt.Sprintf("Run `tarn replica create %s --wait`, or `tarn share set %[1]s --spec tarn:replicas=1` if it needs none", t.shareRef(s))
+	if len(copies) > 0 {
+		f.command, advice = "tarn replica show "+copies[0].GetId(), "Run `tarn replica show "+t.replicaRef(s, copies[0])+"` to see why the first transfer has stopped"
+	}
+	t.addProblem(f, "%s is unprotected: it has had no complete copy for %s. %s.", t.shareText(s), display.ShortDuration(t.now.Sub(since.AsTime())), advice)
+}
+
+// waitsForGroup reports whether s is a member that waits for its group's first copy, which speaks for it.
+func (t *tally) waitsForGroup(s *tarnv1.Share) bool {
+	return raftfsm.IsMember(s) && !slices.ContainsFunc(t.view.ReplicasOfShare(s.GetGroupId()), func(r *tarnv1.Replica) bool {
+		return raftfsm.HasData(r) && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
+	})
+}
+
+// checkBestCopy adds a problem if every complete copy of a share is far behind.
+func (t *tally) checkBestCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
+	if !t.leads {
+		return
+	}
+	var best *tarnv1.Replica
+	var least time.Duration
+	for _, r := range copies {
+		if r.GetLaunchedAt() == nil || Filling(s, r) {
+			continue
+		}
+		lag := t.lagOf(s, r)
+		if lag < max(staleRPOs*assignment.ReplicaRPO(s, r), leastStale) {
+			return
+		}
+		if best == nil || lag < least {
+			best, least = r, lag
+		}
+	}
+	if best != nil {
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: timestampOrNil(t.now.Add(-least)), command: "tarn replica show " + best.GetId()}
+		t.addProblem(f, "%s is unprotected: its best copy is %s behind, and its RPO is %s. Run `tarn replica show %s` to see why.",
+			t.shareText(s), display.ShortDuration(least), display.ShortDuration(assignment.ReplicaRPO(s, best)), t.replicaRef(s, best))
+	}
+}
+
+// lagOf returns a copy's measured lag. Without one, as after a restart of its agent, it is the time since the
+// copy fell out of sync.
+func (t *tally) lagOf(s *tarnv1.Share, r *tarnv1.Replica) time.Duration {
+	if lag := t.Soft.Of(s, r, t.now).GetLag(); lag != nil || r.GetBehindSince() == nil {
+		return lag.AsDuration()
+	}
+	return t.now.Sub(r.GetBehindSince().AsTime())
+}

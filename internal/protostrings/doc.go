@@ -1,0 +1,2 @@
+// Package protostrings changes all texts in a protobuf message.
+package protostrings
