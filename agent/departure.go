@@ -84,20 +84,25 @@ func (d *Departure) Run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Serves reports whether any of the datasets becomes writable.
-func (d *Departure) Serves() bool {
-	return slices.ContainsFunc(d.Datasets, func(l replicate.Leaving) bool { return l.Active })
+// Served returns the shares of the datasets that become writable.
+func (d *Departure) Served() (shareIDs []string) {
+	for _, l := range d.Datasets {
+		if l.Active {
+			shareIDs = append(shareIDs, l.ShareID())
+		}
+	}
+	return shareIDs
 }
 
 // Follow makes those datasets read-only whose shares go on elsewhere, by the cluster's answer to Leave.
 func (d *Departure) Follow(answer *tarnv1.LeaveResponse) {
 	for i, l := range d.Datasets {
-		d.Datasets[i].Active = l.Active && !slices.Contains(answer.GetCopyReplicaIds(), l.ReplicaID())
+		d.Datasets[i].Active = l.Active && !slices.Contains(answer.GetContinuedShareIds(), l.ShareID())
 	}
 }
 
 // Leave calls AgentService.Leave with the identity of the host. Except in a dry run, the agent must have stopped.
-func Leave(ctx context.Context, cfg Config, dryRun bool) (*tarnv1.LeaveResponse, error) {
+func Leave(ctx context.Context, cfg Config, served []string, dryRun bool) (*tarnv1.LeaveResponse, error) {
 	material, err := identity.LoadMaterial(cfg.PKIDir)
 	if err != nil {
 		return nil, err
@@ -110,7 +115,7 @@ func Leave(ctx context.Context, cfg Config, dryRun bool) (*tarnv1.LeaveResponse,
 	defer api.Close()
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return api.Agent.Leave(ctx, &tarnv1.LeaveRequest{HostId: material.Identity().ID, DryRun: dryRun})
+	return api.Agent.Leave(ctx, &tarnv1.LeaveRequest{HostId: material.Identity().ID, ShareIds: served, DryRun: dryRun})
 }
 
 // Close releases the storage.

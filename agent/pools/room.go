@@ -22,6 +22,8 @@ const (
 	// so that they take about 1/roomShare of the time.
 	roomEvery = 5 * time.Second
 	roomShare = 20
+	// roomSoon is the interval after a removal or a new shortage. The copies answer a roll call within it.
+	roomSoon = time.Second
 	// A pool's reserve of free space is leastReserve or 1/reserveShare of its size, whichever is
 	// larger. That of a quota is 1/quotaShare of it.
 	leastReserve = 1 << 30
@@ -95,8 +97,8 @@ func (r *Room) Run(ctx context.Context) error {
 		if err != nil && ctx.Err() == nil {
 			r.Log.Debug("free space is not known", "root", r.Root, "err", err) // Watch reports a pool that is gone
 		}
-		if rest = roomEvery; !urgent {
-			rest = min(max(rest, roomShare*time.Since(begun)), time.Minute)
+		if rest = roomSoon; !urgent {
+			rest = min(max(roomEvery, roomShare*time.Since(begun)), time.Minute)
 		}
 	}
 }
@@ -195,7 +197,11 @@ func belowReserve(pool space, list []zfs.Dataset, replicas []Shedder) map[string
 	maps.DeleteFunc(all, func(_ string, s space) bool { return s.free >= s.reserve })
 	for _, x := range replicas {
 		active, _ := x.Limits()
-		for _, name := range append(parentsOf(x.Dataset()), x.Dataset(), "") {
+		names := append(parentsOf(x.Dataset()), x.Dataset())
+		if !slices.ContainsFunc(names, func(name string) bool { return listed[name].Available >= pool.reserve }) { // else it has a reservation
+			names = append(names, "")
+		}
+		for _, name := range names {
 			s, tight := all[name]
 			if used := listed[x.Dataset()].SnapshotsUsed; used > 0 {
 				s.snapshots, s.replicas, s.listed = s.snapshots+used, append(s.replicas, x), listed

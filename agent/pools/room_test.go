@@ -17,6 +17,8 @@ type tightPool struct {
 	limited    string
 	size, free int64
 	snapshots  []retention.Rank
+	// reserved gives the replica a reservation.
+	reserved bool
 	// blamed is the quota that the last call of Shed has named.
 	blamed string
 }
@@ -29,6 +31,9 @@ const (
 
 func (p *tightPool) Dataset(_ context.Context, name string) (zfs.Dataset, error) {
 	d := zfs.Dataset{Name: name, Available: 1 << 40}
+	if p.limited == "tank" && !p.reserved {
+		d.Available = p.free
+	}
 	if name == p.limited {
 		d.Available, d.Used, d.Quota = p.free, p.size-p.free, p.size
 	}
@@ -88,6 +93,13 @@ func TestRoomIsMadeRankByRank(t *testing.T) {
 		if room := p.room(t); !slices.Equal(p.snapshots, c.left) || room.Crowded() != c.crowded || (len(room.Shortages()) > 0) != c.crowded {
 			t.Errorf("%s: %v are left, crowded: %v, %v", name, p.snapshots, room.Crowded(), room.Shortages())
 		}
+	}
+}
+
+func TestReservedSpaceIsNotShort(t *testing.T) {
+	p := &tightPool{limited: "tank", size: 5000 * mib, reserved: true, snapshots: []retention.Rank{recent}}
+	if room := p.room(t); len(p.snapshots) != 1 || room.Crowded() {
+		t.Errorf("%v are left, crowded: %v", p.snapshots, room.Crowded())
 	}
 }
 

@@ -165,7 +165,7 @@ func ForeseeHistory(ctx context.Context, e retention.SurveyEngine, q *tarnv1.Man
 	for _, d := range list {
 		inside := strings.HasPrefix(d.Name+"/", root+"/") && !Excluded(d)
 		if inside {
-			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], time.Now())
+			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(local(d, markReceived)), time.Now())
 		}
 		// A single share's own quota becomes its refquota.
 		counts := inside && q.GetTree() != nil || found.GetInPlace() && strings.HasPrefix(root, d.Name+"/")

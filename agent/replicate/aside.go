@@ -122,7 +122,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
-	for _, mark := range []string{markPeers, markFlags, markFrom, markWas, markReceived} {
+	for _, mark := range []string{markPeers, markFlags, markFrom, markWas, markReceived, markEarlier, markIgnoreWas} {
 		if value := local(*w.s.f.moved, mark); value != "" {
 			props[mark] = value
 		}

@@ -183,6 +183,7 @@ func TestOnlyTheActiveReplicaGivesUpHistory(t *testing.T) {
 			t.Errorf("the copy gave up %d snapshots of rank %d", n, rank)
 		}
 	}
+	c.until("the copy answers the roll call", func() bool { return a.worker.Shed(t.Context(), retention.RankCopied, "") > 0 })
 	b.kill()
 	alone := a.states(3)
 	for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {
@@ -195,7 +196,7 @@ func TestOnlyTheActiveReplicaGivesUpHistory(t *testing.T) {
 	c.until("it is reported", func() bool { return a.report().GetEarlyPruning().GetCopied() > 0 })
 }
 
-// A copy that has not pulled for some time counts only if it answers the roll call.
+// A copy counts only if it answers the roll call.
 func TestOnlyACopyThatAnswersCounts(t *testing.T) {
 	for _, alive := range []bool{true, false} {
 		c, a, b := pair(t)
@@ -206,11 +207,6 @@ func TestOnlyACopyThatAnswersCounts(t *testing.T) {
 		if !alive {
 			b.kill()
 		}
-		a.worker.mu.Lock()
-		f := a.worker.followers[b.replica]
-		f.at = f.at.Add(-time.Minute)
-		a.worker.followers[b.replica] = f
-		a.worker.mu.Unlock()
 		shed := func() bool { return a.worker.Shed(t.Context(), retention.RankCopied, "") > 0 }
 		if alive {
 			c.until("the state goes", func() bool { return shed() && a.lacks(first) })

@@ -71,8 +71,8 @@ func (l Leaving) Stays() bool { return l.Active && l.InPlace() }
 // InPlace reports whether the dataset is a replica in place.
 func (l Leaving) InPlace() bool { return local(l.Dataset, markPlace) != "" }
 
-// ReplicaID returns the id in the dataset's marks.
-func (l Leaving) ReplicaID() string { return marksOf(l.Dataset).replica }
+// ShareID returns the share in the dataset's marks.
+func (l Leaving) ShareID() string { return marksOf(l.Dataset).share }
 
 // Base returns the base dataset of the agent that had the replica, or "" if the dataset does not show it.
 func (l Leaving) Base() string {
@@ -80,7 +80,7 @@ func (l Leaving) Base() string {
 	switch {
 	case l.InPlace():
 		return path.Join(pool, local(l.Dataset, markPlace))
-	case path.Base(l.Dataset.Name) == l.ReplicaID():
+	case path.Base(l.Dataset.Name) == marksOf(l.Dataset).replica:
 		return path.Dir(l.Dataset.Name)
 	}
 	return ""

@@ -8,6 +8,7 @@ import (
 
 	"tarn/agent/cadence"
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -22,7 +23,7 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	t = cadence.Tracked{
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
-		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: a.GetKeep() != nil, Renewals: w.renewals, InPlace: w.s.inPlace(),
+		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.renewals, InPlace: w.s.inPlace(),
 	}
 	if a.GetMirror() != nil {
 		t.Peers = nil // they only fetch a user's snapshot, so the brick needs no others

@@ -101,15 +101,11 @@ func (w *Worker) noteAssignment(a *tarnv1.Assignment) {
 	}
 }
 
-// A copy's report of its snapshots counts if it came at most reportedBefore before the last roll call, which is
-// repeated after rollCallEvery.
-const (
-	reportedBefore = 10 * time.Second
-	rollCallEvery  = 2 * time.Minute
-)
+// rollCallEvery is how long the answers to a roll call count.
+const rollCallEvery = 2 * time.Minute
 
-// reported returns, by copy, the snapshots that it has named in a recent pull. The copies of an idle share do not
-// pull, so it asks them to; their answers count at a later call.
+// reported returns, by copy, the snapshots that it has named since the last roll call. If that is too old, it
+// makes a new one, whose answers count at a later call.
 func (w *Worker) reported() map[string][]zfs.GUID {
 	if time.Since(w.called) > rollCallEvery {
 		w.called = time.Now()
@@ -119,7 +115,7 @@ func (w *Worker) reported() map[string][]zfs.GUID {
 	defer w.mu.Unlock()
 	reported := map[string][]zfs.GUID{}
 	for id, f := range w.followers {
-		if w.called.Sub(f.at) <= reportedBefore {
+		if f.at.After(w.called) {
 			reported[id] = f.have
 		}
 	}

@@ -109,13 +109,13 @@ var errCrowding = fmt.Errorf("the pool's last space is left to the shares that a
 // promotion.
 func (w *Worker) mustLeaveSpace() bool {
 	a := w.s.a
-	return w.cfg.Crowded != nil && w.cfg.Crowded() && a.GetKeep() != nil && a.GetOpId() == "" && w.s.f.ds != nil && w.s.f.ds.SnapshotsUsed > 0
+	return w.cfg.Crowded != nil && w.cfg.Crowded() && retention.KeepsHistory(a.GetKeep()) && a.GetOpId() == "" && w.s.f.ds != nil && w.s.f.ds.SnapshotsUsed > 0
 }
 
 // historyAdvice returns the advice that is appended to an out-of-space error if the replica's history
 // uses space, and "" otherwise.
 func (w *Worker) historyAdvice() string {
-	if w.s.a.GetKeep() == nil || w.s.f.ds == nil || w.s.f.ds.SnapshotsUsed == 0 {
+	if !retention.KeepsHistory(w.s.a.GetKeep()) || w.s.f.ds == nil || w.s.f.ds.SnapshotsUsed == 0 {
 		return ""
 	}
 	return fmt.Sprintf("; its history takes %d MiB, and is not given up while it may be the only good state: check the share, then keep less with `tarn replica set %s --keep POLICY --now`",

@@ -25,6 +25,8 @@ type calendar struct {
 	// that began.
 	doubting bool
 	since    time.Duration
+	// alone is true while no other clock is known, and the doubt therefore does not end.
+	alone bool
 }
 
 // now returns the time against which to measure ages. wall is the wall-clock time, and mono the
@@ -38,7 +40,7 @@ func (c *calendar) now(witness, wall time.Time, mono time.Duration) time.Time {
 		if !c.doubting {
 			c.doubting, c.since = true, mono
 		}
-		if mono-c.since < doubtFor {
+		if mono-c.since < doubtFor || c.alone {
 			return expected
 		}
 	}
@@ -108,14 +110,14 @@ func (c *Clocks) Disputed() bool {
 	return c.peerDiffers || !c.leader.IsZero() && c.now().Sub(c.leader.Add(time.Since(c.heard))).Abs() > maxClockJump
 }
 
-// unchecked reports whether the agent has started recently, and its clock has not been compared yet.
-func (c *Clocks) unchecked() bool {
+// unchecked reports whether the clock has not been compared yet, and whether the agent has started recently.
+func (c *Clocks) unchecked() (unchecked, recently bool) {
 	if c == nil {
-		return false
+		return false, false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.compared && time.Since(c.born) < doubtFor
+	return !c.compared, time.Since(c.born) < doubtFor
 }
 
 // clockStep is how far a snapshot may be dated before an earlier one without counting as misdated.

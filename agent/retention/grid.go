@@ -126,8 +126,8 @@ func Kept(keep *tarnv1.KeepPolicy, versions zfs.History, now time.Time, sparse b
 }
 
 // Expiring counts the snapshots that a policy would remove from a dataset that is adopted now.
-func Expiring(keep *tarnv1.KeepPolicy, versions zfs.History, now time.Time) int {
-	return len(input{versions: versions, policy: policyOf(keep, now, nil), now: now}.decide().destroy)
+func Expiring(keep *tarnv1.KeepPolicy, versions zfs.History, received Periods, now time.Time) int {
+	return len(input{versions: versions, policy: policyOf(keep, now, received), now: now}.decide().destroy)
 }
 
 // awaited returns the snapshots that some peer's policy keeps but that peer has not received, each

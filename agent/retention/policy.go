@@ -47,6 +47,11 @@ func policyOf(m *tarnv1.KeepPolicy, now time.Time, received Periods) policy {
 	return p
 }
 
+// KeepsHistory reports whether a policy has a rule that is in force.
+func KeepsHistory(m *tarnv1.KeepPolicy) bool {
+	return slices.ContainsFunc(m.GetRules(), func(r *tarnv1.KeepRule) bool { return r.GetUntil() == nil || time.Now().Before(r.GetUntil().AsTime()) })
+}
+
 // waiting returns the snapshots that the former policies keep, each with the text of a rule.
 func (p policy) waiting(snaps []zfs.Version, now time.Time) map[zfs.GUID]string {
 	rules := map[zfs.GUID]string{}

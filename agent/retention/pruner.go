@@ -298,7 +298,7 @@ func bookmarked(versions zfs.History, peers []string, since time.Time) map[zfs.G
 // for a long history, which each run lists several times. The number of recent snapshots that are kept
 // grows by the same factor.
 func Leisure(a *tarnv1.Assignment, versions int) int {
-	if a.GetKeep() == nil {
+	if !KeepsHistory(a.GetKeep()) {
 		return 1
 	}
 	return min(1+versions/64, 4)
@@ -307,11 +307,13 @@ func Leisure(a *tarnv1.Assignment, versions int) int {
 // now returns the time against which snapshot ages are measured.
 func (p *Pruner) now(versions zfs.History) time.Time {
 	wall := p.cfg.Clocks.now()
+	unchecked, recently := p.cfg.Clocks.unchecked()
 	p.mu.Lock()
+	p.calendar.alone = unchecked
 	trusted := p.calendar.now(witness(versions, wall), wall, time.Since(p.born))
 	p.mu.Unlock()
 	switch {
-	case p.cfg.Clocks.Disputed() || p.cfg.Clocks.unchecked():
+	case p.cfg.Clocks.Disputed() || unchecked && recently:
 		return NoAge
 	case p.cfg.Hold != nil:
 		return p.cfg.Hold().Now

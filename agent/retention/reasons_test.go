@@ -145,14 +145,23 @@ func TestWrongClockAtTheStart(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		l.restart()
-		l.pruner.cfg.Clocks.Hear(&tarnv1.ReportResponse{})
 		going := func() int {
 			a := &tarnv1.Assignment{Keep: &tarnv1.KeepPolicy{Rules: upTo(fullDay)}}
 			return len(l.pruner.inputFromAssignment(a, l.versions, nil, l.pruner.now(l.versions)).decide().destroy)
 		}
+		answer := func() { l.pruner.cfg.Clocks.Hear(&tarnv1.ReportResponse{}) }
+		answer()
 		early := going()
-		if time.Sleep(doubtFor); early != 0 || going() != 2 {
-			t.Errorf("%d states go at once, and %d after an hour", early, going())
+		if time.Sleep(doubtFor / 2); early+going() != 0 {
+			t.Error("states go within the hour")
+		}
+		l.restart()
+		going()
+		if time.Sleep(2 * doubtFor); going() != 0 {
+			t.Error("states go although no leader has answered")
+		}
+		if answer(); going() != 2 {
+			t.Errorf("%d states go in the end", going())
 		}
 	})
 }
@@ -185,7 +194,7 @@ func TestSnapshotsFromBeforeAnAdoptionStay(t *testing.T) {
 		t.Errorf("%v are left", left)
 	}
 	r.a.KeepsEarlier, r.a.KeepsEarlierUntil = false, timestamppb.New(time.Now().Add(fullDay))
-	if left := r.run().Left; len(left) != 3 || Expiring(nil, left, time.Now()) != 2 {
+	if left := r.run().Left; len(left) != 3 || Expiring(nil, left, nil, time.Now()) != 2 {
 		t.Errorf("in the grace period %v are left", names(left))
 	}
 }

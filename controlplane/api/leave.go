@@ -21,31 +21,34 @@ func (s *agentService) Leave(ctx context.Context, req *tarnv1.LeaveRequest) (*ta
 	if v.CommandVersion() < raftfsm.Version9 {
 		return nil, gate.Refused("host_id", "not all control-plane nodes are upgraded")
 	}
-	plan := planLeave(v, req.GetHostId())
-	if req.GetDryRun() {
-		return plan, nil
+	out := &tarnv1.LeaveResponse{Shares: endingShares(v, req.GetHostId())}
+	if !req.GetDryRun() {
+		_, err = s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_EndHostShares{EndHostShares: &raftv1.EndHostShares{HostId: req.GetHostId()}}})
+		v = s.State.View() // a promotion may have begun meanwhile
 	}
-	_, err = s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_EndHostShares{EndHostShares: &raftv1.EndHostShares{HostId: req.GetHostId()}}})
-	// A promotion may have begun since the plan.
-	return &tarnv1.LeaveResponse{Shares: plan.GetShares(), CopyReplicaIds: planLeave(s.State.View(), req.GetHostId()).GetCopyReplicaIds()}, err
-}
-
-func planLeave(v *raftfsm.View, hostID string) *tarnv1.LeaveResponse {
-	plan := &tarnv1.LeaveResponse{}
-	for r := range v.ReplicasOnHost(hostID) {
-		switch share, _ := v.Share(r.GetShareId()); {
-		case raftfsm.Mirrored(share):
-		case !raftfsm.EndsWithHost(share, r):
-			plan.CopyReplicaIds = append(plan.CopyReplicaIds, r.GetId())
-		case !raftfsm.IsMember(share):
-			ending := &tarnv1.EndingShare{Id: share.GetId(), Name: share.GetName()}
-			for _, other := range v.ReplicasOfShare(share.GetId()) {
-				if other.GetHostId() != hostID && raftfsm.HasData(other) && !raftfsm.IsOffsite(other) {
-					ending.CopyReplicaId = other.GetId()
-				}
-			}
-			plan.Shares = append(plan.Shares, ending)
+	for _, id := range req.GetShareIds() {
+		share, exists := v.Share(id)
+		owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
+		if exists && !raftfsm.Mirrored(share) && (owner.GetHostId() != req.GetHostId() || !raftfsm.EndsWithHost(share, owner)) {
+			out.ContinuedShareIds = append(out.ContinuedShareIds, id)
 		}
 	}
-	return plan
+	return out, err
+}
+
+func endingShares(v *raftfsm.View, hostID string) (all []*tarnv1.EndingShare) {
+	for r := range v.ReplicasOnHost(hostID) {
+		share, _ := v.Share(r.GetShareId())
+		if !raftfsm.EndsWithHost(share, r) || raftfsm.IsMember(share) {
+			continue
+		}
+		ending := &tarnv1.EndingShare{Id: share.GetId(), Name: share.GetName()}
+		for _, other := range v.ReplicasOfShare(share.GetId()) {
+			if other.GetHostId() != hostID && raftfsm.HasData(other) && !raftfsm.IsOffsite(other) {
+				ending.CopyReplicaId = other.GetId()
+			}
+		}
+		all = append(all, ending)
+	}
+	return all
 }

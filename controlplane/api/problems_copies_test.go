@@ -111,7 +111,7 @@ func TestLeavePlansAndEndsShares(t *testing.T) {
 	s := newServer(t)
 	replicas, agents := s.pair()
 	leave := func(r *tarnv1.Replica, dryRun bool) *tarnv1.LeaveResponse {
-		plan, err := agents[r.GetHostId()].Leave(t.Context(), &tarnv1.LeaveRequest{HostId: r.GetHostId(), DryRun: dryRun})
+		plan, err := agents[r.GetHostId()].Leave(t.Context(), &tarnv1.LeaveRequest{HostId: r.GetHostId(), DryRun: dryRun, ShareIds: []string{r.GetShareId()}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -120,12 +120,12 @@ func TestLeavePlansAndEndsShares(t *testing.T) {
 	if _, err := agents[replicas[1].GetHostId()].Leave(t.Context(), &tarnv1.LeaveRequest{HostId: replicas[0].GetHostId()}); err == nil {
 		t.Error("a host can end the shares of another")
 	}
-	if plan := leave(replicas[1], false); len(plan.GetShares()) > 0 || !slices.Equal(plan.GetCopyReplicaIds(), []string{replicas[1].GetId()}) {
+	if plan := leave(replicas[1], false); len(plan.GetShares()) > 0 || len(plan.GetContinuedShareIds()) != 1 {
 		t.Errorf("the copy's host is told %v", plan)
 	}
 	for _, dryRun := range []bool{true, false} {
 		plan := leave(replicas[0], dryRun)
-		if _, left := s.FSM.View().Share(replicas[0].GetShareId()); left != dryRun || plan.GetShares()[0].GetCopyReplicaId() != replicas[1].GetId() {
+		if _, left := s.FSM.View().Share(replicas[0].GetShareId()); left != dryRun || len(plan.GetContinuedShareIds()) > 0 || plan.GetShares()[0].GetCopyReplicaId() != replicas[1].GetId() {
 			t.Errorf("dry run %t: the share is left: %t; %v", dryRun, left, plan)
 		}
 	}

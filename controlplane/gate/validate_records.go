@@ -117,7 +117,7 @@ func (c *checker) shareSpecs(m *tarnv1.SetShareSpecsRequest) {
 		}
 		seen[key] = true
 	}
-	if len(seen) == 0 && !m.GetFollowType() {
+	if len(seen) == 0 && !m.GetFollowType() && !m.GetNow() {
 		c.fail("extra_specs", "nothing to change: give extra_specs, unset_keys, reset_keys or follow_type")
 	}
 	if m.GetResetAll() && !m.GetFollowType() {

@@ -62,6 +62,8 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 		if out.Plan, err = r.plan(ctx); err == nil && !req.GetDryRun() {
 			out.Share, err = r.adopt(ctx, out.GetPlan())
 		}
+	case req.GetDryRun() && lacksHistory(share):
+		r.req.Keep = r.policy(share.GetExtraSpecs())
 	case !req.GetDryRun() && status != tarnv1.Status_STATUS_CREATING && status != tarnv1.Status_STATUS_MANAGE_STARTING && status != tarnv1.Status_STATUS_MANAGE_ERROR:
 		err = r.complete(ctx, out)
 	}
@@ -189,13 +191,17 @@ func (r *replication) historySpecs(ofType map[string]string) map[string]string {
 	return specs
 }
 
+// lacksHistory reports whether a share has neither a copy nor the specs that an adoption by replicate gives it.
+func lacksHistory(s *tarnv1.Share) bool {
+	return !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), extraspec.RevertKey)
+}
+
 // keepHistory sets the share's retention policy and enables reverts. If the share already has a copy
 // or its own revert setting, it is changed only if the request names a policy.
 func (r *replication) keepHistory(ctx context.Context, s *tarnv1.Share) error {
 	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{extraspec.RevertKey: "true"}}
-	fresh := !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), extraspec.RevertKey)
 	switch policy := r.policy(s.GetExtraSpecs()); {
-	case r.req.GetKeep() == "" && !fresh:
+	case r.req.GetKeep() == "" && !lacksHistory(s):
 		return nil
 	case policy == s.GetExtraSpecs()[extraspec.KeepKey]:
 	case strings.EqualFold(policy, extraspec.KeepNone):

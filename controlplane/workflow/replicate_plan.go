@@ -25,6 +25,7 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 		plan.ShareType = cmp.Or(r.req.GetShareType(), TreeType)
 	}
 	t, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
+	counted := r.policy(t.GetExtraSpecs())
 	r.specs = r.historySpecs(t.GetExtraSpecs())
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait(), KeepCopy: r.req.GetKeepCopy()}
 	if r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
@@ -56,6 +57,12 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	}
 	t, _ = r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}) // it may not exist yet
 	plan.Keep, r.specs = r.policy(t.GetExtraSpecs()), r.historySpecs(t.GetExtraSpecs())
+	if plan.GetKeep() != counted { // the other type has another policy
+		ask.Share.ExtraSpecs[extraspec.KeepKey] = plan.GetKeep()
+		if plan.Preview, err = r.preview(ctx, ask); err != nil {
+			return nil, err
+		}
+	}
 	r.req.Copy = cmp.Or(r.req.GetCopy(), plan.GetPreview().GetCopy().GetDataset(), NoCopy)
 	if err := r.choosePool(found); err != nil {
 		return nil, err

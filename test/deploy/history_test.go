@@ -31,7 +31,7 @@ func keptHistory(s *site, s1, s2 *server) {
 
 	s1.sh("tarn replica unmanage users/s2 --wait && tarn share unmanage users --wait && tarn replicate -r tank/users --to s2 --timeout 4m")
 	kept("a second adoption")
-	s.says(s1.sh("tarn share set users --keep none --now 2>&1"), "at once")
+	s.says(s1.sh("tarn share set users --keep none; tarn share set users --now 2>&1"), "at once")
 	s1.until("test $(" + states + " | wc -l) -le 18")
 
 	s1.sh("zfs create tank/pics; echo one >/tank/pics/f")

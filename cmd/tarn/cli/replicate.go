@@ -119,7 +119,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	req := answer.GetRequest()
 	if answer.GetPlan() == nil {
 		fmt.Fprintf(a.stderr, "%s on %s has become share %s already\n", c.Dataset, req.GetFromHost(), answer.GetShare().GetId())
-		return answer, c.confirmPolicy(ctx, a, answer.GetShare())
+		return answer, c.confirmPolicy(ctx, a, answer.GetShare(), req.GetKeep())
 	}
 	c.printPlan(a.stderr, req, answer.GetPlan())
 	if c.printHistoryPlan(a.stderr, req, answer.GetPlan()); c.DryRun {
@@ -132,11 +132,11 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 }
 
 // confirmPolicy is confirmLoss for a share that exists already.
-func (c *replicateCmd) confirmPolicy(ctx context.Context, a *app, s *tarnv1.Share) error {
-	if c.Keep == "" {
+func (c *replicateCmd) confirmPolicy(ctx context.Context, a *app, s *tarnv1.Share, policy string) error {
+	if policy == "" {
 		return nil
 	}
-	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{extraspec.KeepKey: c.Keep}, DryRun: c.DryRun}
+	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{extraspec.KeepKey: policy}, DryRun: c.DryRun}
 	return a.confirmSpecs(ctx, req, keepFlags{YesFlag: c.YesFlag})
 }
 

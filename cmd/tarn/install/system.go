@@ -86,6 +86,11 @@ func StopAll(ctx context.Context) error {
 	if err := Systemctl(ctx, "disable", "--now", AgentUnit, NodeUnit, "tarn-backup.timer"); err != nil {
 		return err
 	}
+	return StopHelpers(ctx)
+}
+
+// StopHelpers stops the root helper and the dead-man.
+func StopHelpers(ctx context.Context) error {
 	return Systemctl(ctx, "stop", "tarn-helper.service", "tarn-deadman.service")
 }
 

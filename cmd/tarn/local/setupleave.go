@@ -25,13 +25,17 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	ending := d.askToLeave(ctx)
+	var served []string
+	if err := withDeparture(ctx, pools, func(d *agent.Departure) error { served = d.Served(); return nil }); err != nil {
+		return err
+	}
+	ending := d.askToLeave(ctx, served)
 	if err := c.agreeToLeave(ctx, a, pools, ending); err != nil {
 		return err
 	}
 	return c.runSteps(ctx, a, []step{
 		{"tell the cluster, if it answers", func(ctx context.Context) (err error) {
-			if ending, err = d.endShares(ctx, ending); err == nil {
+			if ending, err = d.endShares(ctx, ending, served); err == nil {
 				a.leaveCluster(ctx, d, ending)
 			}
 			return err
@@ -49,29 +53,29 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 }
 
 // askToLeave returns the cluster's plan for this host's shares, or nil if there is none.
-func (d daemons) askToLeave(ctx context.Context) *tarnv1.LeaveResponse {
+func (d daemons) askToLeave(ctx context.Context, served []string) *tarnv1.LeaveResponse {
 	if d.agent == nil || d.agent.Offsite.Enabled {
 		return nil
 	}
-	plan, _ := agent.Leave(ctx, d.agent.Defaults(), true) // leaving needs no cluster, and the plan says what that means
+	plan, _ := agent.Leave(ctx, d.agent.Defaults(), served, true) // leaving needs no cluster, and the plan says what that means
 	return plan
 }
 
 // endShares carries out the cluster's plan, if there is one. The agent stops first, since it would unmount a
 // share that has ended.
-func (d daemons) endShares(ctx context.Context, plan *tarnv1.LeaveResponse) (*tarnv1.LeaveResponse, error) {
+func (d daemons) endShares(ctx context.Context, plan *tarnv1.LeaveResponse, served []string) (*tarnv1.LeaveResponse, error) {
 	if plan == nil {
 		return nil, nil
 	}
 	if err := install.Systemctl(ctx, "stop", install.AgentUnit); err != nil {
 		return nil, err
 	}
-	ended, err := agent.Leave(ctx, d.agent.Defaults(), false)
+	ended, err := agent.Leave(ctx, d.agent.Defaults(), served, false)
 	if err != nil {
 		return nil, command.Fail(command.ExitCode(err), "the cluster may not have ended this host's shares: %w", err).
 			Next("repeat the command; or stay, with `systemctl start %s`", install.AgentUnit)
 	}
-	return ended, nil
+	return ended, install.StopHelpers(ctx) // before the lease ends, which the dead-man would answer with a fence
 }
 
 // pools returns the agent's pools, or all imported pools if there is no agent configuration.
@@ -141,7 +145,7 @@ func printDeparture(w io.Writer, d *agent.Departure) {
 
 // printEnding says what becomes of the shares that are active on this host.
 func printEnding(w io.Writer, d *agent.Departure, ending *tarnv1.LeaveResponse) {
-	if ending == nil && d.Serves() {
+	if ending == nil && len(d.Served()) > 0 {
 		fmt.Fprintln(w, "no cluster can end this host's shares: if another server takes one over, both take writes, and what is written here stays here")
 	}
 	for _, s := range ending.GetShares() {

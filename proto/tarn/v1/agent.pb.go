@@ -80,7 +80,9 @@ type LeaveRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	HostId string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	// Change nothing.
-	DryRun        bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The shares of the datasets that the host would leave writable.
+	ShareIds      []string `protobuf:"bytes,3,rep,name=share_ids,json=shareIds,proto3" json:"share_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,14 +131,21 @@ func (x *LeaveRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *LeaveRequest) GetShareIds() []string {
+	if x != nil {
+		return x.ShareIds
+	}
+	return nil
+}
+
 type LeaveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shares that end. Members of groups are not listed.
 	Shares []*EndingShare `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
-	// The host's replicas whose shares go on elsewhere. They must not take writes.
-	CopyReplicaIds []string `protobuf:"bytes,2,rep,name=copy_replica_ids,json=copyReplicaIds,proto3" json:"copy_replica_ids,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Those of share_ids that go on elsewhere. Their datasets must not take writes.
+	ContinuedShareIds []string `protobuf:"bytes,2,rep,name=continued_share_ids,json=continuedShareIds,proto3" json:"continued_share_ids,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *LeaveResponse) Reset() {
@@ -176,9 +185,9 @@ func (x *LeaveResponse) GetShares() []*EndingShare {
 	return nil
 }
 
-func (x *LeaveResponse) GetCopyReplicaIds() []string {
+func (x *LeaveResponse) GetContinuedShareIds() []string {
 	if x != nil {
-		return x.CopyReplicaIds
+		return x.ContinuedShareIds
 	}
 	return nil
 }
@@ -4347,13 +4356,14 @@ var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\"@\n" +
+	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\"]\n" +
 	"\fLeaveRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x17\n" +
-	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"g\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
+	"\tshare_ids\x18\x03 \x03(\tR\bshareIds\"m\n" +
 	"\rLeaveResponse\x12,\n" +
-	"\x06shares\x18\x01 \x03(\v2\x14.tarn.v1.EndingShareR\x06shares\x12(\n" +
-	"\x10copy_replica_ids\x18\x02 \x03(\tR\x0ecopyReplicaIds\"Y\n" +
+	"\x06shares\x18\x01 \x03(\v2\x14.tarn.v1.EndingShareR\x06shares\x12.\n" +
+	"\x13continued_share_ids\x18\x02 \x03(\tR\x11continuedShareIds\"Y\n" +
 	"\vEndingShare\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12&\n" +
