@@ -253,7 +253,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 // newPruner returns the retention.Pruner for this replica.
 func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
-		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
+		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Survey: w.cfg.Survey,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
 		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Clocks: w.cfg.Clocks, Earlier: w.earlier,
 	})

@@ -123,6 +123,21 @@ func (c *Clocks) unchecked() (unchecked, recently bool) {
 // clockStep is how far a snapshot may be dated before an earlier one without counting as misdated.
 const clockStep = time.Minute
 
+// misdated returns, for each of snaps, the GUID of an earlier snapshot whose time shows that its own is too
+// early; or 0.
+func misdated(snaps zfs.History, now time.Time) (proofs []zfs.GUID) {
+	proofs = make([]zfs.GUID, len(snaps))
+	var latest zfs.Version
+	for i, s := range snaps {
+		if latest.Creation.Sub(s.Creation) > clockStep {
+			proofs[i] = latest.GUID
+		} else if s.Creation.After(latest.Creation) && !s.Creation.After(now) {
+			latest = s
+		}
+	}
+	return proofs
+}
+
 // Redated returns snaps, which must be ordered by createtxg, with times that never fall. Snapshots that were
 // taken while a clock was behind get the latest times that they can have had: the last of them that of its
 // successor, or now, and the others keep their distances to it. A snapshot from the future gets the time of
@@ -131,20 +146,14 @@ func Redated(snaps zfs.History, now time.Time) (dated zfs.History, changed bool)
 	if slices.IsSortedFunc(snaps, func(a, b zfs.Version) int { return a.Creation.Compare(b.Creation) }) {
 		return snaps, false
 	}
-	behind, latest := make([]bool, len(snaps)+1), time.Time{}
-	for i, s := range snaps {
-		behind[i] = latest.Sub(s.Creation) > clockStep
-		if s.Creation.After(latest) && !s.Creation.After(now) {
-			latest = s.Creation
-		}
-	}
+	proofs := append(misdated(snaps, now), 0)
 	dated = slices.Clone(snaps)
 	next, shift := now, time.Duration(0)
 	for i, s := range slices.Backward(snaps) {
 		switch {
-		case !behind[i]:
+		case proofs[i] == 0:
 			shift = 0
-		case !behind[i+1]:
+		case proofs[i+1] == 0:
 			shift = next.Sub(s.Creation)
 		}
 		if at := s.Creation.Add(shift); at.Before(next) || i == len(snaps)-1 {

@@ -9,8 +9,13 @@ import (
 	"tarn/zfs"
 )
 
-// unknownAge stands in for the rule index of a snapshot that is kept because it has no creation time.
-const unknownAge = -1
+// These stand in for the index of the rule that keeps a snapshot.
+const (
+	// unknownAge is for a snapshot without a creation time.
+	unknownAge = -1
+	// provesMisdating is for a snapshot without which later ones would seem to have expired.
+	provesMisdating = -2
+)
 
 // grid returns the snapshots that the policy keeps, each with the index of the rule that keeps it.
 // snaps must be ordered by createtxg.
@@ -33,11 +38,15 @@ func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 			ageing = append(ageing, s)
 		}
 	}
-	if dated, changed := Redated(ageing, now); changed { // a snapshot stays by either of its possible times
-		p.keepLasts(dated, now, kept)
-	}
 	p.keepFirsts(ageing, now, kept)
 	p.keepLasts(ageing, now, kept)
+	if dated, changed := Redated(ageing, now); changed { // a snapshot stays by either of its possible times
+		p.keepLasts(dated, now, kept)
+		for _, proof := range misdated(ageing, now) {
+			kept[proof] = provesMisdating
+		}
+		delete(kept, 0)
+	}
 	return kept
 }
 

@@ -89,6 +89,9 @@ func (p policy) keepsByAge(s zfs.Version) bool {
 
 // ruleText formats rule i in the syntax in which users write policies.
 func (p policy) ruleText(i int) string {
+	if i == provesMisdating {
+		return "shows that later snapshots are misdated"
+	}
 	if i < 0 || i >= len(p.rules) {
 		return "age unknown"
 	}

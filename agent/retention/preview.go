@@ -31,7 +31,8 @@ func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, q *tarnv1.Re
 	if err != nil {
 		return nil, err
 	}
-	below, err := datasetsBelow(ctx, p.cfg.Engine, p.cfg.Root)
+	pool, _, _ := strings.Cut(p.cfg.Dataset, "/")
+	below, err := datasetsBelow(ctx, p.cfg.Engine, pool) // a user's clone may be anywhere
 	if err != nil {
 		return nil, err
 	}

@@ -52,12 +52,11 @@ type HoldLister interface {
 	Holds(ctx context.Context, snapshot string) ([]zfs.Hold, error)
 }
 
-// Config configures a Pruner. Engine, Replica, Dataset, Root and Logger are required.
+// Config configures a Pruner. Engine, Replica, Dataset and Logger are required.
 type Config struct {
 	Engine  Engine
 	Replica string // id
 	Dataset string // the replica's
-	Root    string // the dataset above all replicas of the pool
 	// Catalog caches the dataset's versions and may be shared with other code. If it is nil, the
 	// Pruner uses a private one.
 	Catalog *catalog.Catalog

@@ -32,7 +32,7 @@ func newRig(t *testing.T, peers ...string) *rig {
 		a.Peers = append(a.Peers, &tarnv1.Peer{ReplicaId: id, HostId: "h"})
 	}
 	return &rig{t: t, fs: fs, a: a, pruner: New(Config{
-		Engine: fs, Replica: "me", Dataset: testDataset, Root: testRoot, Recent: 1, Away: time.Hour, Logger: slog.New(slog.DiscardHandler),
+		Engine: fs, Replica: "me", Dataset: testDataset, Recent: 1, Away: time.Hour, Logger: slog.New(slog.DiscardHandler),
 	})}
 }
 
@@ -101,6 +101,10 @@ func TestWhatCannotGoIsLeftAlone(t *testing.T) {
 		r := newRig(t)
 		r.snapshots("tarn.0", "tarn.1", "tarn.2", "tarn.3")
 		check(t, r.fs.Clone(t.Context(), testDataset+"@tarn.1", testPool+"/clone", nil))
+		preview, err := r.pruner.Preview(t.Context(), r.a, nil)
+		if check(t, err); preview.GetSnapshots()[1].GetGoes() || preview.GetSnapshots()[1].GetCauses()[0].GetDetail() != testPool+"/clone" {
+			t.Errorf("the dry run says %v", preview)
+		}
 		o := r.run()
 		if got := names(o.Left); !slices.Equal(got, []string{"tarn.1", "tarn.3"}) || !slices.Equal(o.Refused, []string{"clones"}) || o.Destroyed != 2 {
 			t.Errorf("left %v, refused %v, destroyed %d", got, o.Refused, o.Destroyed)

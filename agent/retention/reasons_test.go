@@ -168,8 +168,8 @@ func TestWrongClockAtTheStart(t *testing.T) {
 
 func TestRedatedTimesNeverFall(t *testing.T) {
 	at := func(hours ...int) (snaps zfs.History) {
-		for _, h := range hours {
-			snaps = append(snaps, zfs.Version{Creation: day.Add(time.Duration(h) * time.Hour)})
+		for i, h := range hours {
+			snaps = append(snaps, zfs.Version{GUID: zfs.GUID(i + 1), Creation: day.Add(time.Duration(h) * time.Hour)})
 		}
 		return snaps
 	}
@@ -181,6 +181,21 @@ func TestRedatedTimesNeverFall(t *testing.T) {
 		if got, _ := Redated(c.have, day.Add(10*time.Hour)); !slices.Equal(got, c.want) {
 			t.Errorf("%v became %v, want %v", c.have, got, c.want)
 		}
+	}
+}
+
+func TestMisdatedStatesStayWithTheirWitness(t *testing.T) {
+	past := day.AddDate(-25, 0, 0)
+	snaps := taken(day.Add(time.Minute), past, past.Add(time.Hour), past.Add(2*time.Hour), day.Add(150*time.Minute))
+	for i := range snaps {
+		snaps[i].Name = naming.Replication("share", 1, uint64(i), snaps[i].Creation)
+	}
+	in := input{versions: snaps, policy: policy{rules: []keepRule{{fullDay, time.Hour}}}, now: day.Add(3 * time.Hour)}
+	if gone := names(in.decide().destroy); len(gone) > 0 {
+		t.Errorf("%v go", gone)
+	}
+	if gone := (Shortage{Rank: RankCopied}).shed(in.decide().judged, map[zfs.GUID]bool{snaps[0].GUID: true}); len(gone) > 0 {
+		t.Errorf("%v is shed", gone)
 	}
 }
 

@@ -49,7 +49,11 @@ func (s Shortage) copied(peers []*tarnv1.Peer, versions zfs.History, now time.Ti
 // shed picks the snapshots to destroy next: all of RankRecent, or the oldest quarter of another rank.
 // It never picks a snapshot that the replica's own policy keeps and no copy has.
 func (s Shortage) shed(judged []judgement, copied map[zfs.GUID]bool) (list []zfs.Version) {
+	edges := beforeJumps(judged)
 	for _, j := range judged {
+		if edges[j.of.GUID] {
+			continue
+		}
 		dispensable := []tarnv1.RetentionReason{whyRecent}
 		switch {
 		case s.Rank == RankFormer:
@@ -67,6 +71,22 @@ func (s Shortage) shed(judged []judgement, copied map[zfs.GUID]bool) (list []zfs
 		return list
 	}
 	return list[:(len(list)+3)/4]
+}
+
+// beforeJumps returns the last snapshot before each jump in a history whose times are out of order. One of them
+// shows which snapshots are misdated, and a host whose clock is wrong cannot tell which.
+func beforeJumps(judged []judgement) map[zfs.GUID]bool {
+	edges, ordered := map[zfs.GUID]bool{}, true
+	for i := 1; i < len(judged); i++ {
+		step := judged[i].of.Creation.Sub(judged[i-1].of.Creation)
+		if ordered = ordered && step >= -clockStep; step < -clockStep || step > maxClockJump {
+			edges[judged[i-1].of.GUID] = true
+		}
+	}
+	if ordered {
+		return nil
+	}
+	return edges
 }
 
 // Sheddable returns the snapshots that Shed would destroy if the dataset had these versions.
