@@ -73,15 +73,8 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	} else if w.s.adoptsOrphan() && !w.s.inPlace() && before.props[zfs.PropMountpoint] == "" {
 		before.path = "" // an orphan's default path is named after a replica that no longer exists
 	}
-	record := map[string]string{markFrom: d.Name, markWas: before.String()}
-	if w.s.a.GetKeepsEarlier() {
-		versions, err := w.cfg.Engine.Versions(ctx, d.Name)
-		if err != nil {
-			return fmt.Errorf("list snapshots: %w", err)
-		}
-		record[markEarlier] = strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10)
-	}
-	if err := w.cfg.Engine.Set(ctx, d.Name, record); err != nil {
+	err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{markFrom: d.Name, markWas: before.String()})
+	if err != nil {
 		return fmt.Errorf("record what the dataset is like: %w", err)
 	}
 	// With an orphan's tarn:place, the new marks would complete the adoption. Its id goes first, because
@@ -94,7 +87,15 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 			return fmt.Errorf("remove mark: %w", err)
 		}
 	}
-	return w.cfg.Engine.Set(ctx, d.Name, map[string]string{markShare: w.cfg.ShareID, markReplica: w.cfg.ReplicaID})
+	own := map[string]string{markShare: w.cfg.ShareID, markReplica: w.cfg.ReplicaID}
+	if w.s.a.GetKeepsEarlier() {
+		versions, err := w.cfg.Engine.Versions(ctx, d.Name)
+		if err != nil {
+			return fmt.Errorf("list snapshots: %w", err)
+		}
+		own[markEarlier] = strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10)
+	}
+	return w.cfg.Engine.Set(ctx, d.Name, own)
 }
 
 // readFormerState reads the properties and the mount state of a dataset, as they must be restored when it is

@@ -29,7 +29,9 @@ func keptHistory(s *site, s1, s2 *server) {
 	s1.sh("for i in $(seq 12); do dd if=/dev/urandom of=/tank/users/ann/db bs=1M count=8 conv=notrunc,fsync status=none; sleep 3; done")
 	s1.until("tarn message list -o json | grep 'A quota that counts snapshots'")
 
-	s1.sh("tarn replica unmanage users/s2 --wait && tarn share unmanage users --wait && tarn replicate -r tank/users --to s2 --timeout 4m")
+	s1.sh("tarn replica unmanage users/s2 --wait && tarn share unmanage users --wait")
+	s2.sh("tarn allow-dataset -r tank/users /tank/users")
+	s1.sh("tarn replicate -r tank/users --to s2 --timeout 4m")
 	kept("a second adoption")
 	s.says(s1.sh("tarn share set users --keep none; tarn share set users --now 2>&1"), "at once")
 	s1.until("test $(" + states + " | wc -l) -le 18")
