@@ -36,6 +36,18 @@ func (t noted) Fatal(err error) {
 	t.Fatalf("%v", err)
 }
 
+// firstFailure returns the first failure that the test has noted, or "".
+func (t noted) firstFailure() string {
+	failures.Lock()
+	defer failures.Unlock()
+	for _, line := range failures.lines {
+		if strings.HasPrefix(line, "failed in "+t.Name()+": ") {
+			return line
+		}
+	}
+	return ""
+}
+
 func printFailures() {
 	for _, line := range failures.lines {
 		fmt.Println(line)

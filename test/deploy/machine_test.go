@@ -154,11 +154,12 @@ func bootMachine(t *testing.T, dir, first string) *machine {
 	return m
 }
 
-// journal shows after a failure what systemd and the units said.
+// journal shows after a failure what systemd and the units said. It ends with the failure, since a
+// summary of the run has only the last lines.
 func (m *machine) journal() {
 	if m.t.Failed() && m.root == "/" && m.holder != "" {
 		out, _ := m.try("sh", "-c", "hostname; systemctl --no-legend --failed; journalctl -o cat | grep -v 'INFO msg=call' | tail -n 80")
-		m.t.Logf("--- journal\n%s", out)
+		m.t.Logf("--- journal\n%s\n%s", out, m.t.firstFailure())
 	}
 }
 
