@@ -29,7 +29,8 @@ func caughtUpBySnapshot(t *testing.T) (*cluster, *member) {
 		c.write(fmt.Sprint("missed ", i))
 	}
 	c.agree()
-	for _, m := range append(c.followers(), c.leader()) {
+	others := append(c.followers(), c.leader())
+	for _, m := range others {
 		r := m.node.raft.Load()
 		short := r.ReloadableConfig()
 		short.TrailingLogs = 1
@@ -37,7 +38,15 @@ func caughtUpBySnapshot(t *testing.T) (*cluster, *member) {
 			t.Fatal(err)
 		}
 	}
-	c.start(late)
+	// The leader may still be sending the entries that it read before the snapshot. A restart ends that.
+	for _, m := range others {
+		if err := m.stop(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, m := range append(others, late) {
+		c.start(m)
+	}
 	c.agree()
 	c.write("last")
 	c.agree()
