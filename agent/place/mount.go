@@ -225,7 +225,7 @@ func (s *Store) mountOnce(ctx context.Context, r Record) error {
 			defer removeEmpty(dir, outer.mountpoint())
 		}
 	}
-	if err := s.mountDataset(ctx, r.Dataset, r.Nested || len(above) > 0); err != nil {
+	if err := s.mountBeneath(ctx, r, r.Nested || len(above) > 0, list); err != nil {
 		return err
 	}
 	return s.cfg.Engine.Unmount(ctx, r.Dataset, false)

@@ -50,4 +50,11 @@ func TestParentIsMountedAfterItsChildren(t *testing.T) {
 	must(t, e.Unmount(ctx, root+"/leaving/child", false), e.Unmount(ctx, root+"/leaving", false), e.Mount(ctx, root+"/leaving/child"))
 	must(t, s.Do(ctx, Mount, Place{Replica: "web"}))
 	allMounted()
+
+	// A former owner that returns after a crash mounts its datasets once, to have their intent logs read.
+	for _, name := range slices.Backward(members) {
+		must(t, e.Unmount(ctx, root+name, false))
+	}
+	must(t, e.Mount(ctx, root+"/leaving"))
+	must(t, s.Do(ctx, Replay, Place{Replica: "web"}))
 }
