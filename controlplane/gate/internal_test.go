@@ -136,6 +136,9 @@ func FuzzRequest(f *testing.F) {
 			s := file.Services().Get(i)
 			for j := range s.Methods().Len() {
 				m := s.Methods().Get(j)
+				if m.IsStreamingServer() { // see TestTablesAreComplete
+					continue
+				}
 				mt, err := protoregistry.GlobalTypes.FindMessageByName(m.Input().FullName())
 				if err != nil {
 					f.Fatal(err)
