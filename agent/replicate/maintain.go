@@ -14,7 +14,7 @@ import (
 )
 
 // maintainEvery is the base interval between runs of retention on an idle replica. Retention runs
-// earlier when snapshots accumulate.
+// earlier when snapshots accumulate, or when the policy changes.
 const maintainEvery = time.Minute
 
 // pruneAfter is the number of new versions that triggers retention at once.
@@ -28,7 +28,7 @@ func (w *Worker) maintain(ctx context.Context) bool {
 		return false
 	}
 	pile := len(f.versions)-w.pruned.count >= pruneAfter*w.leisure() || w.s.heldOlder
-	if !pile && now.Sub(w.pruned.at) < w.maintainPause() {
+	if !pile && now.Sub(w.pruned.at) < w.maintainPause() && proto.Equal(w.s.a.GetKeep(), w.pruned.keep) {
 		return false
 	}
 	if err := w.runRetention(ctx, pile); err != nil {

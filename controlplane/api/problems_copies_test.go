@@ -4,11 +4,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/controlplane/api"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -65,6 +67,38 @@ func TestCopyFarBehindIsCritical(t *testing.T) {
 	if text := s.textOf(tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED); !strings.Contains(text, "`tarn replica show "+r.GetId()+"`") {
 		t.Errorf("with two shares of one name: %q", text)
 	}
+}
+
+func TestADayWithoutACopyIsCritical(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	op, begun := s.Operator(), time.Now()
+	s.AddHost("s1", "az1")
+	s.AddHost("s2", "az2")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "home")
+	expect := func(t *testing.T, after time.Duration, critical bool, first *tarnv1.ReplicaReport) {
+		time.Sleep(time.Until(begun.Add(after)))
+		if r, ok := s.FSM.View().Replica(first.GetReplicaId()); ok {
+			s.Soft.Lead(time.Now())
+			s.Soft.Report(&tarnv1.ReportRequest{HostId: r.GetHostId(), Sequence: 1, Full: true, Replicas: []*tarnv1.ReplicaReport{first}}, time.Now())
+		}
+		all := api.AllProblems(s.Config, s.FSM.View())
+		if slices.ContainsFunc(all, func(p *tarnv1.Problem) bool { return p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED }) != critical {
+			t.Errorf("after %s, with %v: %v", after, first, all)
+		}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		expect(t, 23*time.Hour, false, nil)
+		expect(t, 25*time.Hour, true, nil)
+	})
+	r, err := op.Replicas.CreateReplica(t.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		expect(t, 26*time.Hour, false, &tarnv1.ReplicaReport{ReplicaId: r.GetId(), Transfer: &tarnv1.TransferProgress{}})
+		expect(t, 27*time.Hour, true, &tarnv1.ReplicaReport{ReplicaId: r.GetId(), Error: &tarnv1.ReplicaError{Message: "no space"}})
+	})
 }
 
 func TestHostsLearnOfClocksThatDiffer(t *testing.T) {

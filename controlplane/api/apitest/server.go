@@ -34,6 +34,7 @@ type Server struct {
 	Soft   *observe.State
 	Leases *observe.Leases
 	Addr   string
+	Config api.Config
 
 	Auditor  *Auditor
 	policies *switched
@@ -90,14 +91,15 @@ func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *
 	s.Leases.Lead(time.Now())
 	node := members{uuid.NewString(), &s.Deposed}
 	none := func() []string { return nil }
-	handler, err := api.New(api.Config{
+	s.Config = api.Config{
 		NodeID: node.id, ClusterID: "test", State: fsm, Log: s.Log, Cluster: node, Membership: node, Quorum: threeVotes{},
 		Soft: soft, Leases: s.Leases, LeaseDuration: 3 * time.Second, KeepDeleted: time.Hour, HoldReset: time.Hour, Policy: reconcile.DefaultPolicy(), Logger: slog.New(slog.DiscardHandler),
 		Authority:  api.Authority{CA: ca, CAHash: ca.Hash(), Addresses: none},
 		Gossip:     ringOfTests{},
 		Reflection: true, Audit: s.Auditor, Policies: s.policies, Behind: none, OtherRules: none,
 		Measure: func(string, string, time.Duration) {}, Count: func(string, string, int) {}, Placed: func(time.Duration) {},
-	})
+	}
+	handler, err := api.New(s.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
