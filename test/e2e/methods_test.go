@@ -159,7 +159,7 @@ func (u curl) refusesFields(m protoreflect.MethodDescriptor) (tried int) {
 	for i := range fields.Len() {
 		f := fields.Get(i)
 		value, ok := badValue(f)
-		if !ok {
+		if !ok || f.FullName() == "tarn.v1.ReportRequest.fence_trouble" { // a host's own texts are cut, not refused
 			continue
 		}
 		tried++
