@@ -210,7 +210,7 @@ func TestOnlyACopyThatAnswersCounts(t *testing.T) {
 		shed := func() bool { return a.worker.Shed(t.Context(), retention.RankCopied, "") > 0 }
 		if alive {
 			c.until("the state goes", func() bool { return shed() && a.lacks(first) })
-		} else if shed() || shed() {
+		} else if first, second := shed(), shed(); first || second {
 			testenv.Broken(t, "a state went although its copy is gone")
 		}
 	}
