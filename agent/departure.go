@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,8 +21,10 @@ import (
 type Departure struct {
 	Datasets []replicate.Leaving
 	// Aside lists the divergent copies, which are left unchanged.
-	Aside   []string
-	storage Storage
+	Aside []string
+	// Unmounted has, after Run, the errors of the datasets that could not be mounted and are no active replicas.
+	Unmounted []error
+	storage   Storage
 }
 
 // PlanDeparture inspects the given ZFS pools without changing them, and returns the plan. The caller
@@ -64,17 +65,15 @@ func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
 }
 
 // Run gives each dataset back. It continues after a failure and returns all errors.
-func (d *Departure) Run(ctx context.Context) error {
-	var errs []error
+func (d *Departure) Run(ctx context.Context) (err error) {
 	bases := map[string]bool{}
 	for _, l := range d.Datasets {
-		bases[l.Base()] = true
-		if err := l.GiveBack(ctx, d.storage); err != nil {
-			errs = append(errs, fmt.Errorf("give %s back: %w", l.Dataset.Name, err))
-		} else if l.InPlace() && l.Dataset.Mountpoint != "" {
+		if bases[l.Base()] = true; l.InPlace() && l.Dataset.Mountpoint != "" {
 			_ = place.Seal(l.Dataset.Mountpoint, false) // its file system may have no such flag
 		}
 	}
+	d.Unmounted, err = replicate.GiveBack(ctx, d.storage, slices.Clone(d.Datasets))
+	errs := []error{err}
 	delete(bases, "")
 	for base := range bases {
 		if err := d.storage.Inherit(ctx, base, zfs.PropSystemdIgnore); err != nil && !errors.Is(err, zfs.ErrNotExist) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tarn/agent/export"
+	"tarn/agent/home"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
@@ -25,7 +26,7 @@ type examiner struct {
 	cfg     Config
 	storage Storage
 	workers *workers
-	places  replicate.Places
+	places  home.Places
 	trees   *trees
 	surveys map[string]*retention.Survey // by pool
 }

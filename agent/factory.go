@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"tarn/agent/home"
 	"tarn/agent/keys"
 	"tarn/agent/lease"
 	"tarn/agent/offsite"
@@ -31,7 +32,7 @@ type workerFactory struct {
 }
 
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
-func newWorkerFactory(cfg Config, storage *hostStorage, places replicate.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
+func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters}
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	f.common = replicate.Config{

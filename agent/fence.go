@@ -14,6 +14,7 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
 	"tarn/agent/lease"
+	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/agent/tree"
@@ -99,7 +100,7 @@ func fenceNewcomers(t lease.Target) error {
 	for _, d := range survey.GetFound() {
 		if fenced[d.GetName()] = true; !fenced[path.Dir(d.GetName())] { // a fence covers the datasets below it
 			name := t.Container.Root + "/" + d.GetName()
-			err = errors.Join(err, storage.Set(ctx, name, map[string]string{replicate.MarkFenced: "on"}), zfs.Fence(ctx, name))
+			err = errors.Join(err, storage.Set(ctx, name, map[string]string{naming.MarkFenced: "on"}), zfs.Fence(ctx, name))
 		}
 	}
 	return err

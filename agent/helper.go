@@ -15,6 +15,7 @@ import (
 
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
+	"tarn/agent/home"
 	"tarn/agent/lease"
 	"tarn/agent/mirror"
 	"tarn/agent/place"
@@ -221,7 +222,7 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 		list, err := storage.Datasets(ctx, pool.Name)
 		errs = append(errs, unlessMissing(err))
 		for _, d := range list {
-			name, assignments := replicate.Former(d)
+			name, assignments := home.Assignments(d)
 			if id := replicate.PlacedBy(d, cfg.root(pool.Name)); id != "" {
 				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: replicate.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/home"
 	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
@@ -52,7 +53,7 @@ func (c Config) placeConfig(storage Storage) place.Config {
 }
 
 // openPlaces returns the record of places: the helper's, or the agent's own.
-func openPlaces(cfg Config, storage Storage, workers *workers) (replicate.Places, error) {
+func openPlaces(cfg Config, storage Storage, workers *workers) (home.Places, error) {
 	if cfg.Helper.Socket != "" {
 		return privsep.Client{Socket: cfg.Helper.Socket}, nil
 	}

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/agent/replicate"
 	"tarn/agent/tree"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -217,8 +217,8 @@ func (t *trees) volumes(ctx context.Context, in tree.Input) (all []tree.Volume, 
 	}
 	names, err := host.Volumes(ctx, in.Root)
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, in.Base+"/") }) {
-		props, failed := host.Get(ctx, name, replicate.Exclude)
-		all, err = append(all, tree.Volume{Name: name, Exclude: props[replicate.Exclude].Value}), errors.Join(err, unlessMissing(failed))
+		props, failed := host.Get(ctx, name, naming.Exclude)
+		all, err = append(all, tree.Volume{Name: name, Exclude: props[naming.Exclude].Value}), errors.Join(err, unlessMissing(failed))
 	}
 	return all, err
 }

@@ -29,6 +29,9 @@ const (
 	PropXattr   = "xattr"
 	PropSetuid  = "setuid"
 	PropDevices = "devices"
+	// PropShareNFS and PropShareSMB make ZFS itself export a mounted dataset. Not every engine has them.
+	PropShareNFS = "sharenfs"
+	PropShareSMB = "sharesmb"
 )
 
 // propertyRule holds the class of a native property and the values that may be replicated. Values from

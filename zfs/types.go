@@ -96,6 +96,14 @@ type Dataset struct {
 	User map[string]Property
 }
 
+// Local returns the value of a user property that is set on the dataset itself, or "".
+func (d Dataset) Local(name string) string {
+	if p := d.User[name]; p.Source == SourceLocal {
+		return p.Value
+	}
+	return ""
+}
+
 // VersionKind distinguishes snapshots from bookmarks.
 type VersionKind int
 

@@ -1,4 +1,4 @@
-// Package naming defines the names of the snapshots, holds and bookmarks that tarn creates.
+// Package naming defines the names of the snapshots, holds, bookmarks and marks that tarn creates.
 //
 // None of these names may change: released versions have written them to disk, and hosts parse each
 // other's.

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/agent/home"
 	"tarn/agent/place"
 	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -40,7 +41,7 @@ type Orphans struct {
 	Storage  replicate.Engine
 	Exports  replicate.Exporter
 	Targets  replicate.Targets // optional
-	Places   replicate.Places  // optional
+	Places   home.Places       // optional
 	Roots    map[string]string // the base dataset of each pool
 	Replicas Replicas
 	Wake     <-chan struct{}                    // triggers a sweep

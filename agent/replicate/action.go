@@ -60,8 +60,6 @@ const (
 	doUnbar          kind = "make mountable"
 	doUntie          kind = "release holds"
 	doGiveBack       kind = "give back dataset"
-	doRestore        kind = "restore properties"
-	doRestoreFormer  kind = "restore what was given back"
 	doAskProperties  kind = "ask for the share's properties"
 	doProperties     kind = "copy properties"
 	doExamineTail    kind = "examine another tool's snapshots"

@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/home"
+	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -78,13 +80,13 @@ func foreseePlace(ctx context.Context, c Config, s *state, out *tarnv1.ManageFin
 func describeFormer(ctx context.Context, c Config, s *state) (*tarnv1.ManageFinding, error) {
 	e, name := c.Engine, s.a.GetManagedFrom()
 	d := s.f.former.ds
-	like, err := readFormerState(ctx, e, d)
+	like, err := home.ReadOriginal(ctx, e, d)
 	if err != nil {
 		return nil, err
 	}
 	out := &tarnv1.ManageFinding{
 		Obstacle: s.adoptionObstacle().Error(), UsedBytes: d.Used, SizeGib: s.a.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
-		RenamedBelow: s.l.root(), SwitchedOff: like.exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
+		RenamedBelow: s.l.root(), SwitchedOff: like.Exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
 	}
 	if out.SizeGib == 0 {
 		out.SizeGib = foundSize(&d)
@@ -131,17 +133,17 @@ func addBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 // and devices), including inherited ones.
 func addAccess(ctx context.Context, c Config, s *state, out *tarnv1.ManageFinding) error {
 	e, name := c.Engine, s.a.GetManagedFrom()
-	shared, err := getKnown(ctx, e, name, propShareNFS)
-	if v := shared[propShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, propShareNFS) {
-		out.SwitchedOff = append(out.SwitchedOff, propShareNFS)
+	shared, err := home.GetKnown(ctx, e, name, zfs.PropShareNFS)
+	if v := shared[zfs.PropShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, zfs.PropShareNFS) {
+		out.SwitchedOff = append(out.SwitchedOff, zfs.PropShareNFS)
 	}
-	acl, unread := getKnown(ctx, e, name, "acltype")
+	acl, unread := home.GetKnown(ctx, e, name, "acltype")
 	if v := acl["acltype"].Value; strings.HasPrefix(v, "posix") {
 		out.AclType = v
 	}
-	rights, hidden := getKnown(ctx, e, name, zfs.PropSetuid, zfs.PropDevices)
+	rights, hidden := home.GetKnown(ctx, e, name, zfs.PropSetuid, zfs.PropDevices)
 	for _, prop := range slices.Sorted(maps.Keys(rights)) {
-		if p := rights[prop]; p.Value == on && !keepsRight(p, c.Unprivileged, s.inPlace() && !s.following()) {
+		if p := rights[prop]; p.Value == on && !home.KeepsRight(p, c.Unprivileged, s.inPlace() && !s.following()) {
 			out.SuspendedProperties = append(out.SuspendedProperties, prop)
 		}
 	}
@@ -165,7 +167,7 @@ func ForeseeHistory(ctx context.Context, e retention.SurveyEngine, q *tarnv1.Man
 	for _, d := range list {
 		inside := strings.HasPrefix(d.Name+"/", root+"/") && !Excluded(d)
 		if inside {
-			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(local(d, markReceived)), time.Now())
+			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(d.Local(naming.MarkReceived)), time.Now())
 		}
 		// A single share's own quota becomes its refquota.
 		counts := inside && q.GetTree() != nil || found.GetInPlace() && strings.HasPrefix(root, d.Name+"/")

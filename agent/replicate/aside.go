@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"tarn/agent/home"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -46,14 +47,14 @@ func (w *Worker) putAside(ctx context.Context) error {
 			return fmt.Errorf("hold diverged snapshot: %w", err)
 		}
 	}
-	if err := w.ensureParent(ctx, w.l.divergents()); err != nil {
+	if err := home.CreateParent(ctx, w.cfg.Engine, w.l.divergents()); err != nil {
 		return fmt.Errorf("make room aside: %w", err)
 	}
 	name, err := w.unusedAside(ctx)
 	if err != nil {
 		return err
 	}
-	if err := w.rename(ctx, name); err != nil {
+	if err := w.home().PutAside(ctx, name); err != nil {
 		return err
 	}
 	w.s.diverged, w.s.heldLast, w.s.pathTried, w.s.tail = nil, 0, false, tail{}
@@ -104,12 +105,12 @@ func (w *Worker) rebase(ctx context.Context) error {
 	v, ok := zfs.History(versions).Find(w.s.f.common())
 	if !ok {
 		// The common snapshot is gone. Record that there is none, which leads to a full pull.
-		return w.cfg.Engine.Set(ctx, moved, map[string]string{markOp: rebasePrefix + "0"})
+		return w.cfg.Engine.Set(ctx, moved, map[string]string{naming.MarkOp: rebasePrefix + "0"})
 	}
 	m := w.newMarks(roleReplica)
 	m.epoch = max(m.epoch, marksOf(*w.s.f.moved).epoch)
 	props := restingProps(m)
-	maps.Copy(props, w.placeProps())
+	maps.Copy(props, w.home().NewProperties())
 	if w.s.inPlace() && w.s.a.GetPath() == "" && !w.cfg.Lacks.MountProperties {
 		own, err := w.cfg.Engine.Get(ctx, moved, zfs.PropMountpoint)
 		if err != nil {
@@ -122,8 +123,8 @@ func (w *Worker) rebase(ctx context.Context) error {
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
-	for _, mark := range []string{markPeers, markFlags, markFrom, markWas, markReceived, markEarlier, markIgnoreWas} {
-		if value := local(*w.s.f.moved, mark); value != "" {
+	for _, mark := range []string{naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas} {
+		if value := w.s.f.moved.Local(mark); value != "" {
 			props[mark] = value
 		}
 	}
@@ -135,19 +136,19 @@ func (w *Worker) rebase(ctx context.Context) error {
 // finishAside marks the dataset that was put aside as a divergent copy, which is kept until an
 // operator purges it.
 func (w *Worker) finishAside(ctx context.Context) error {
-	if w.s.inTree() && w.s.f.ds != nil && w.s.f.carrier == "" && !w.s.unclaimed() { // the facts do not list volumes
-		if err := w.reunite(ctx, w.s.f.moved.Name); err != nil {
+	if w.s.f.ds != nil && w.s.f.carrier == "" && !w.s.unclaimed() { // the facts do not list volumes
+		if err := w.home().Succeed(ctx, w.s.f.moved.Name); err != nil {
 			return fmt.Errorf("take volumes back: %w", err)
 		}
 	}
-	if moved := *w.s.f.moved; local(moved, markWas) != "" || w.s.inPlace() { // mounted at the adopted path, it would hide the replica
+	if moved := *w.s.f.moved; moved.Local(naming.MarkWas) != "" || w.s.inPlace() { // mounted at the adopted path, it would hide the replica
 		if err := ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
 			return fmt.Errorf("give up the replica's path: %w", err)
 		}
 	}
 	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, map[string]string{
-		markRole: roleDivergent, markOp: noOp, markSince: time.Now().UTC().Format(time.RFC3339), markBase: w.s.f.common().String(),
-		markEpoch:     strconv.FormatUint(w.s.writtenEpoch(marksOf(*w.s.f.moved)), 10),
-		zfs.PropQuota: none, zfs.PropRefQuota: none, zfs.PropReadOnly: on, zfs.PropCanMount: noauto,
+		naming.MarkRole: roleDivergent, naming.MarkOp: noOp, naming.MarkSince: time.Now().UTC().Format(time.RFC3339), naming.MarkBase: w.s.f.common().String(),
+		naming.MarkEpoch: strconv.FormatUint(w.s.writtenEpoch(marksOf(*w.s.f.moved)), 10),
+		zfs.PropQuota:    none, zfs.PropRefQuota: none, zfs.PropReadOnly: on, zfs.PropCanMount: noauto,
 	})
 }

@@ -64,7 +64,7 @@ func TestSurveyTellsWhatIsDifferent(t *testing.T) {
 		"limit":           func(d *zfs.Dataset, _ *[]zfs.Version) { d.Quota = 1 },
 		"rolled back":     func(_ *zfs.Dataset, v *[]zfs.Version) { *v = head[:1] },
 		"marks": func(d *zfs.Dataset, _ *[]zfs.Version) {
-			d.User = map[string]zfs.Property{markRole: {Value: roleFenced, Source: zfs.SourceLocal}}
+			d.User = map[string]zfs.Property{naming.MarkRole: {Value: roleFenced, Source: zfs.SourceLocal}}
 		},
 	} {
 		d, v := ds, head

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/cadence"
+	"tarn/agent/home"
 	"tarn/agent/keys"
 	"tarn/agent/stream"
 	"tarn/controlplane/identity"
@@ -69,7 +70,7 @@ type testHost struct {
 	damage  func(string) error
 	// place and path are those of a replica in place.
 	place, path string
-	places      Places
+	places      home.Places
 
 	stop   context.CancelFunc
 	done   chan error

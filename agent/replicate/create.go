@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"path"
 	"strconv"
 
 	"tarn/agent/naming"
@@ -59,9 +58,9 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 func (w *Worker) installStaging(ctx context.Context) error {
 	props := restingProps(w.newMarks(roleReplica))
 	maps.Copy(props, w.s.f.managed())
-	maps.Copy(props, w.placeProps())
+	maps.Copy(props, w.home().NewProperties())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }
-	props[markReceived] = retention.Always.String()
+	props[naming.MarkReceived] = retention.Always.String()
 	var err error
 	switch replaced := w.s.f.replaced(); {
 	case w.s.a.GetCloneSource() != nil:
@@ -79,16 +78,11 @@ func (w *Worker) installStaging(ctx context.Context) error {
 			return err
 		}
 	}
-	if w.s.inPlace() {
-		if err := w.pinInherited(ctx, w.l.staging(), path.Dir(w.l.place)); err != nil {
-			return fmt.Errorf("keep inherited properties: %w", err)
-		}
-	}
 	w.s.released = true // it was never mounted
-	if err := w.cfg.Engine.Rename(ctx, w.l.staging(), w.l.dataset()); err != nil || !w.s.inTree() || w.s.f.replaced() == "" {
+	if err := w.home().Install(ctx, w.l.staging()); err != nil || w.s.f.replaced() == "" {
 		return err
 	}
-	return w.reunite(ctx, w.s.f.replaced()) // the facts do not list volumes
+	return w.home().Succeed(ctx, w.s.f.replaced()) // the facts do not list volumes
 }
 
 // withOriginProps calls run with props plus the properties of the share from whose snapshot this

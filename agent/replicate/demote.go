@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"tarn/agent/naming"
-	"tarn/agent/place"
 )
 
 // finalSnapshot takes and holds the snapshot that ends an owner's epoch and contains everything
@@ -49,8 +48,9 @@ func (w *Worker) readLog(ctx context.Context) error {
 		}
 		return nil
 	}
-	if err := w.mountOnce(ctx, name); err != nil {
-		return err
+	if err := w.home().Replay(ctx); err != nil {
+		w.s.released = false
+		return fmt.Errorf("mount, to have the intent log read: %w", err)
 	}
 	w.s.opened, w.s.released = true, true
 	d, err := w.cfg.Engine.Dataset(ctx, name)
@@ -59,15 +59,4 @@ func (w *Worker) readLog(ctx context.Context) error {
 	}
 	w.s.f.ds = &d
 	return nil
-}
-
-func (w *Worker) mountOnce(ctx context.Context, name string) error {
-	if w.s.inTree() {
-		return w.inTurn(ctx, place.Replay)
-	}
-	if err := w.cfg.Engine.Mount(ctx, name); err != nil {
-		return fmt.Errorf("mount, to have the intent log read: %w", err)
-	}
-	w.s.opened, w.s.released = true, false
-	return w.cfg.Engine.Unmount(ctx, name, false)
 }

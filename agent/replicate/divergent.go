@@ -28,10 +28,10 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 	c := &tarnv1.DivergentCopy{
 		Dataset: d.Name, Epoch: m.epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.share, ReplicaId: m.replica,
 	}
-	if n, err := strconv.ParseUint(local(d, markBase), 10, 64); err == nil {
+	if n, err := strconv.ParseUint(d.Local(naming.MarkBase), 10, 64); err == nil {
 		c.BaseGuid = n
 	}
-	if at, err := time.Parse(time.RFC3339, local(d, markSince)); err == nil {
+	if at, err := time.Parse(time.RFC3339, d.Local(naming.MarkSince)); err == nil {
 		c.CreatedAt = timestamppb.New(at)
 	}
 	return c
@@ -167,7 +167,7 @@ func (c Copies) yield(ctx context.Context, d zfs.Dataset, all []zfs.Dataset) (bo
 		if !strings.HasPrefix(clone.Origin, d.Name+"@") {
 			continue
 		}
-		if local(clone, markReplica) == "" {
+		if clone.Local(naming.MarkReplica) == "" {
 			return false, &zfs.Error{Op: "destroy", Object: d.Name, Class: zfs.ErrHasClones, Text: clone.Name + " is a clone of it: destroy or promote that first"}
 		}
 		return true, c.yieldTo(ctx, clone, d.Name)

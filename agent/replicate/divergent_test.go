@@ -144,9 +144,9 @@ func TestPurgeObeysItsOrderOnly(t *testing.T) {
 	check(t, a.fs.Clone(t.Context(), last, testRoot+"/look", nil))
 	refuses("cloned by somebody", orderFor(aside), zfs.ErrHasClones)
 	check(t, a.fs.Destroy(t.Context(), testRoot+"/look"))
-	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{markRole: roleReplica}))
+	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{naming.MarkRole: roleReplica}))
 	refuses("not marked as a copy", orderFor(aside), errNotACopy)
-	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{markRole: roleDivergent}))
+	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{naming.MarkRole: roleDivergent}))
 
 	// By whatever name, the GUID counts; the name in the order does not.
 	elsewhere := testRoot + "/" + divergentDir + "/renamed"

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -100,7 +101,7 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 	case doMove:
 		return w.moveInTree(ctx)
 	case doReunite:
-		return w.reunite(ctx, w.s.f.carrier)
+		return w.home().Succeed(ctx, w.s.f.carrier)
 	case doGone:
 		return w.finish(ctx)
 	}
@@ -115,18 +116,12 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	case doRecord:
 		return w.recordFormer(ctx)
 	case doFree:
-		if err := w.clearBelow(ctx); err != nil {
-			return err
-		}
-		if err := w.cfg.Engine.Unmount(ctx, w.s.f.former.ds.Name, false); err != nil {
+		if err := w.home().Unmount(ctx, w.s.f.former.ds.Name, false); err != nil {
 			return err
 		}
 		w.s.formerFree = true
 		return nil
 	case doAdoptDataset:
-		if w.s.inPlace() {
-			return w.adoptInPlace(ctx)
-		}
 		return w.adoptDataset(ctx)
 	case doLeaveLegacy:
 		return w.leaveLegacy(ctx)
@@ -139,11 +134,7 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	case doAdoptSnaps:
 		return w.adoptSnapshots(ctx)
 	case doGiveBack:
-		return w.rename(ctx, w.s.a.GetManagedFrom())
-	case doRestore:
-		return w.restore(ctx, *w.s.f.ds)
-	case doRestoreFormer:
-		return w.restore(ctx, w.s.f.former.ds)
+		return w.giveBack(ctx)
 	}
 	return fmt.Errorf("action %q: %w", a.kind, zfs.ErrUnsupported)
 }
@@ -153,7 +144,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 	ds, name := w.s.f.ds, w.l.dataset()
 	switch a.kind {
 	case doMount:
-		if err := w.mount(ctx, name); err != nil {
+		if err := w.home().Mount(ctx, name); err != nil {
 			return err
 		}
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
@@ -177,7 +168,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 	case doMark:
 		return w.mark(ctx, a.marks)
 	case doKeepFlags:
-		if err := w.cfg.Engine.Set(ctx, name, map[string]string{markFlags: w.s.flags}); err != nil {
+		if err := w.cfg.Engine.Set(ctx, name, map[string]string{naming.MarkFlags: w.s.flags}); err != nil {
 			return err
 		}
 		w.stale = true
@@ -199,7 +190,7 @@ func (w *Worker) mark(ctx context.Context, m marks) error {
 		received = received.End(last)
 	}
 	if !slices.Equal(received, f.received) {
-		props[markReceived] = received.String()
+		props[naming.MarkReceived] = received.String()
 	}
 	if err := w.cfg.Engine.Set(ctx, w.l.dataset(), props); err != nil {
 		return err
@@ -215,13 +206,13 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	if err := w.stopTarget(ctx); err != nil {
 		return err
 	}
-	if err := w.clearBelow(ctx); err != nil {
-		return err
-	}
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
 	over := role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.role != roleReplica
 	force := over && f != nil && f.count >= forceAfter
-	return w.cfg.Engine.Unmount(ctx, name, force)
+	if w.s.unclaimed() { // root does not know it as a part of its tree
+		return w.cfg.Engine.Unmount(ctx, name, force)
+	}
+	return w.home().Unmount(ctx, name, force)
 }
 
 // setQuota sets the refquota of an active replica to the share's size. It removes the quotas of a

@@ -1,12 +1,7 @@
 package replicate
 
 import (
-	"fmt"
-	"net/url"
-	"path"
-	"slices"
-	"strings"
-
+	"tarn/agent/naming"
 	"tarn/agent/retention"
 	"tarn/zfs"
 )
@@ -18,7 +13,7 @@ type facts struct {
 	awayPath string       // its mountpoint under that name
 	astray   bool         // ds is in place and mounted, but not at its mountpoint, as after zfs rename -u
 	marks    marks
-	earlier  uint64            // see markEarlier
+	earlier  uint64            // see naming.MarkEarlier
 	received retention.Periods // in which ds followed another replica
 	versions zfs.History       // of ds, as the catalog had them when the step began
 	staging  *zfs.Dataset
@@ -43,7 +38,7 @@ func (f *facts) flags() string {
 	if f.ds == nil {
 		return ""
 	}
-	return local(*f.ds, markFlags)
+	return f.ds.Local(naming.MarkFlags)
 }
 
 // withoutCompression returns flags without -c and -e, which require the target's pool to support every
@@ -70,7 +65,7 @@ func (f *facts) common() zfs.GUID {
 // lastAside returns the newest divergent copy for which kind returns true, or a zero Dataset.
 func (f *facts) lastAside(kind func(zfs.Dataset) bool) (last zfs.Dataset) {
 	for _, d := range f.asides {
-		if kind(d) && (last.Name == "" || local(d, markSince) > local(last, markSince)) {
+		if kind(d) && (last.Name == "" || d.Local(naming.MarkSince) > last.Local(naming.MarkSince)) {
 			last = d
 		}
 	}
@@ -80,16 +75,16 @@ func (f *facts) lastAside(kind func(zfs.Dataset) bool) (last zfs.Dataset) {
 // replaced returns the name of the divergent copy that a full stream replaces because it had no common
 // snapshot, or "" if there is none.
 func (f *facts) replaced() string {
-	return f.lastAside(func(d zfs.Dataset) bool { return local(d, markBase) == zfs.GUID(0).String() }).Name
+	return f.lastAside(func(d zfs.Dataset) bool { return d.Local(naming.MarkBase) == zfs.GUID(0).String() }).Name
 }
 
 // managed returns the adoption marks of the newest divergent copy that was an adopted dataset. The map
 // is empty if there is no such copy.
 func (f *facts) managed() map[string]string {
-	last := f.lastAside(func(d zfs.Dataset) bool { return local(d, markWas) != "" })
+	last := f.lastAside(func(d zfs.Dataset) bool { return d.Local(naming.MarkWas) != "" })
 	kept := map[string]string{}
-	for _, mark := range []string{markFrom, markWas} {
-		if value := local(last, mark); value != "" {
+	for _, mark := range []string{naming.MarkFrom, naming.MarkWas} {
+		if value := last.Local(mark); value != "" {
 			kept[mark] = value
 		}
 	}
@@ -113,72 +108,4 @@ type former struct {
 	// is not loaded.
 	keyRoot string
 	locked  bool
-}
-
-// was is the state of a dataset before its adoption, which is restored when it is given back.
-type was struct {
-	// props holds the local and received property values. Missing properties were inherited.
-	props   map[string]string
-	mounted bool
-	// path is the effective mountpoint, or "" if there was none.
-	path string
-	// rights means that setuid and devices were recorded, so their absence from props means that they
-	// were inherited. Released builds did not record them.
-	rights bool
-}
-
-// exports returns those of sharenfs and sharesmb that were switched on, and that adoption must switch
-// off.
-func (w was) exports() []string {
-	var list []string
-	for _, name := range []string{propShareNFS, propShareSMB} {
-		if v, own := w.props[name]; own && v != off {
-			list = append(list, name)
-		}
-	}
-	return list
-}
-
-// inheritedRights returns those of setuid and devices that the dataset is known to have inherited.
-func (w was) inheritedRights() []string {
-	return slices.DeleteFunc([]string{zfs.PropSetuid, zfs.PropDevices}, func(name string) bool { return !w.rights || w.props[name] != "" })
-}
-
-// String encodes w as the value of markWas.
-func (w was) String() string {
-	v := url.Values{}
-	for name, value := range w.props {
-		v.Set("prop."+name, value)
-	}
-	if w.mounted {
-		v.Set("mounted", "yes")
-	}
-	if w.rights {
-		v.Set("rights", "yes")
-	}
-	v.Set("path", w.path)
-	return v.Encode()
-}
-
-// parseWas decodes the value of markWas. Anyone who may set user properties can edit that mark, so
-// unknown keys and properties that tarn does not manage are errors.
-func parseWas(text string) (was, error) {
-	v, err := url.ParseQuery(text)
-	if err != nil {
-		return was{}, fmt.Errorf("read %s %q: %v: %w", markWas, text, err, zfs.ErrInvalid)
-	}
-	w := was{props: map[string]string{}, mounted: v.Get("mounted") == "yes", path: v.Get("path"), rights: v.Get("rights") == "yes"}
-	for key := range v {
-		name, prop := strings.CutPrefix(key, "prop.")
-		switch {
-		case prop && slices.Contains(append(managedProps(), propShareNFS, propShareSMB, zfs.PropSetuid, zfs.PropDevices), name):
-			w.props[name] = v.Get(key)
-		case prop || key != "mounted" && key != "path" && key != "rights":
-			return was{}, fmt.Errorf("%s has %q: %w", markWas, key, zfs.ErrInvalid)
-		}
-	}
-	if w.path != "" && (!path.IsAbs(w.path) || path.Clean(w.path) != w.path) {
-		return was{}, fmt.Errorf("%s has path %q: %w", markWas, w.path, zfs.ErrInvalid)
-	}
-	return w, nil
 }

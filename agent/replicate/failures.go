@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"tarn/agent/home"
 	"tarn/agent/place"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -50,14 +51,14 @@ func (f *failure) add(err error, now time.Time) {
 // clearsSoon reports whether err usually clears within moments, as when a peer has yet to catch up.
 func clearsSoon(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
-		errors.Is(err, zfs.ErrBusy) || errors.Is(err, zfs.ErrNotExist) || errors.Is(err, errWaits)
+		errors.Is(err, zfs.ErrBusy) || errors.Is(err, zfs.ErrNotExist) || errors.Is(err, home.ErrWaits)
 }
 
 // isExpected reports whether err is expected in normal operation, for example because the source has not
 // yet received the assignment that this host has.
 func isExpected(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
-		errors.Is(err, context.Canceled) || errors.Is(err, errOvertaken) || errors.Is(err, errWaits)
+		errors.Is(err, context.Canceled) || errors.Is(err, errOvertaken) || errors.Is(err, home.ErrWaits)
 }
 
 // quietFor is how long such errors may persist before they are reported.
@@ -86,7 +87,7 @@ func codes() []coded {
 		{zfs.ErrStreamRefused, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "look at the source host"},
 		{zfs.ErrStreamFlags, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "bring both hosts to versions of ZFS that fit, or create the replica anew"},
 		{zfs.ErrBusy, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "close what is open on it"},
-		{errWaits, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "`tarn group show` lists their problems"},
+		{home.ErrWaits, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "`tarn group show` lists their problems"},
 		{zfs.ErrHeld, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when nobody holds it"},
 		{zfs.ErrHasClones, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when there is no such clone"},
 		{zfs.ErrHasSnapshots, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when nothing is below it"},

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
 )
@@ -39,7 +40,7 @@ func largeBlocksMoveBothWays(t *testing.T, on maker) {
 	}
 	for _, h := range c.hosts {
 		ds, _, _ := h.fs.Peek(h.dataset())
-		if got := local(ds, markFlags); got != kept.String() {
+		if got := ds.Local(naming.MarkFlags); got != kept.String() {
 			t.Errorf("pool %s keeps the flags %q, want %q", h.pool, got, kept)
 		}
 	}

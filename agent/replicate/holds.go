@@ -123,7 +123,7 @@ const maxNoted = 20
 
 // notedPeers returns the replica IDs in a dataset's tarn:peers mark, oldest first.
 func notedPeers(d zfs.Dataset) []string {
-	return strings.FieldsFunc(local(d, markPeers), func(r rune) bool { return r == ',' })
+	return strings.FieldsFunc(d.Local(naming.MarkPeers), func(r rune) bool { return r == ',' })
 }
 
 // unnotedPeers returns the peers that are missing from the dataset's tarn:peers mark.
@@ -138,7 +138,7 @@ func (w *Worker) notePeers(ctx context.Context) error {
 	ds := *w.s.f.ds
 	all := append(notedPeers(ds), unnotedPeers(ds, peerReplicas(w.s.a))...)
 	all = all[max(0, len(all)-maxNoted):]
-	return w.cfg.Engine.Set(ctx, ds.Name, map[string]string{markPeers: strings.Join(all, ",")})
+	return w.cfg.Engine.Set(ctx, ds.Name, map[string]string{naming.MarkPeers: strings.Join(all, ",")})
 }
 
 func (w *Worker) releaseAll(ctx context.Context, v zfs.Version) error {

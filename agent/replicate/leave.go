@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/home"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -40,22 +41,22 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 	}
 	// Sort parents before their children. If two datasets had the same name, the later epoch gets it.
 	future := func(d zfs.Dataset) string {
-		if local(d, markPlace) != "" {
+		if d.Local(naming.MarkPlace) != "" {
 			return d.Name
 		}
-		return local(d, markFrom)
+		return d.Local(naming.MarkFrom)
 	}
 	slices.SortStableFunc(list, func(a, b zfs.Dataset) int {
 		return cmp.Or(strings.Compare(future(a), future(b)), cmp.Compare(marksOf(b).epoch, marksOf(a).epoch))
 	})
 	for _, d := range list {
-		m, from := marksOf(d), local(d, markFrom)
+		m, from := marksOf(d), d.Local(naming.MarkFrom)
 		l := Leaving{Dataset: d, Name: d.Name, Active: m.role == rolePrimary, AsBefore: m.role == "" && from != ""}
 		switch dir := path.Base(path.Dir(d.Name)); {
 		case m.replica == "" || dir == stagingDir:
 		case dir == divergentDir:
 			aside = append(aside, d.Name)
-		case from == "" || local(d, markPlace) != "" || taken[from] || !taken[path.Dir(from)]:
+		case from == "" || d.Local(naming.MarkPlace) != "" || taken[from] || !taken[path.Dir(from)]:
 			all = append(all, l)
 		default:
 			taken[from], l.Name = true, from
@@ -69,7 +70,7 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 func (l Leaving) Stays() bool { return l.Active && l.InPlace() }
 
 // InPlace reports whether the dataset is a replica in place.
-func (l Leaving) InPlace() bool { return local(l.Dataset, markPlace) != "" }
+func (l Leaving) InPlace() bool { return l.Dataset.Local(naming.MarkPlace) != "" }
 
 // ShareID returns the share in the dataset's marks.
 func (l Leaving) ShareID() string { return marksOf(l.Dataset).share }
@@ -79,89 +80,100 @@ func (l Leaving) Base() string {
 	pool, _, _ := strings.Cut(l.Dataset.Name, "/")
 	switch {
 	case l.InPlace():
-		return path.Join(pool, local(l.Dataset, markPlace))
+		return path.Join(pool, l.Dataset.Local(naming.MarkPlace))
 	case path.Base(l.Dataset.Name) == marksOf(l.Dataset).replica:
 		return path.Dir(l.Dataset.Name)
 	}
 	return ""
 }
 
-// GiveBack turns the replica into a plain dataset and keeps all its snapshots. The agent must not be
-// running. After an interruption, call PlanLeave and GiveBack again.
-func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
-	d, m := l.Dataset, marksOf(l.Dataset)
-	id, released := strings.CutPrefix(m.replica, releasedPrefix)
-	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, log: slog.New(slog.DiscardHandler)}
-	if l.InPlace() {
-		w.l.place = d.Name
+// GiveBack turns the replicas into plain datasets, and keeps all their snapshots. all is in the order of PlanLeave.
+// It continues after a failure. unmounted has the errors of the copies that it could not mount. The agent must not
+// be running. After an interruption, call PlanLeave and GiveBack again.
+func GiveBack(ctx context.Context, e Engine, all []Leaving) (unmounted []error, err error) {
+	failed := map[int]error{}
+	for i, l := range slices.Backward(all) {
+		failed[i] = l.prepare(ctx, e)
 	}
-	if !released && !l.AsBefore {
-		if err := cmp.Or(w.dropHolds(ctx, d), l.settle(ctx, e)); err != nil {
-			return err
+	for i, l := range all { // a parent's properties may remount its children, so none is mounted before all have theirs
+		if failed[i] == nil {
+			all[i].Dataset, failed[i] = l.worker(e).home().GiveBack(ctx, l.Dataset, l.Name)
 		}
 	}
-	if !released && !l.AsBefore && !l.Stays() || l.Name != d.Name { // restore mounts it again with its new properties
-		if err := e.Unmount(ctx, d.Name, false); err != nil {
-			return err
+	for i, l := range all {
+		if failed[i] == nil && home.WasMounted(l.Dataset) {
+			if failed[i] = e.Mount(ctx, l.Name); failed[i] != nil && !l.Active {
+				unmounted, failed[i] = append(unmounted, failed[i]), nil
+			}
+		}
+		if failed[i] == nil {
+			failed[i] = home.Unmark(ctx, e, l.Dataset)
+		}
+		if failed[i] != nil {
+			err = errors.Join(err, fmt.Errorf("give %s back: %w", l.Name, failed[i]))
 		}
 	}
-	if l.Name != d.Name {
-		if err := e.Rename(ctx, d.Name, l.Name); err != nil {
-			return err
-		}
-	}
-	d, err := e.Dataset(ctx, l.Name)
-	if err != nil {
-		return err
-	}
-	return w.restore(ctx, d)
+	return unmounted, err
 }
 
-// dropHolds aborts a partial receive and removes tarn's holds and bookmarks.
-func (w *Worker) dropHolds(ctx context.Context, d zfs.Dataset) error {
-	if d.ResumeToken != "" {
-		if err := w.cfg.Engine.AbortReceive(ctx, d.Name); err != nil {
+// worker returns a Worker that never runs, for the steps that leaving has in common with unmanaging.
+func (l Leaving) worker(e Engine) *Worker {
+	id := strings.TrimPrefix(marksOf(l.Dataset).replica, naming.ReleasedPrefix)
+	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, l: layout{replica: id}, log: slog.New(slog.DiscardHandler)}
+	if l.InPlace() {
+		w.l.place = l.Dataset.Name
+	}
+	return w
+}
+
+// prepare removes tarn's holds, bookmarks and partial receive, records the properties that the dataset is to have,
+// and unmounts it unless it stays.
+func (l Leaving) prepare(ctx context.Context, e Engine) error {
+	d := l.Dataset
+	untouched := l.AsBefore || strings.HasPrefix(marksOf(d).replica, naming.ReleasedPrefix)
+	if !untouched {
+		if d.ResumeToken != "" {
+			if err := e.AbortReceive(ctx, d.Name); err != nil {
+				return err
+			}
+		}
+		versions, err := e.Versions(ctx, d.Name)
+		if err = cmp.Or(err, l.worker(e).untie(ctx, versions, func(zfs.Version) bool { return true }), l.settle(ctx, e)); err != nil {
 			return err
 		}
 	}
-	versions, err := w.cfg.Engine.Versions(ctx, d.Name)
-	for _, v := range versions {
-		switch {
-		case naming.CursorOwner(v) != "":
-			err = errors.Join(err, ignore(w.cfg.Engine.DestroyBookmark(ctx, v.FullName()), zfs.ErrNotExist))
-		case v.Kind == zfs.KindSnapshot:
-			err = errors.Join(err, w.releaseAll(ctx, v))
-		}
+	if !untouched && !l.Stays() || l.Name != d.Name {
+		return e.Unmount(ctx, d.Name, false)
 	}
-	return err
+	return nil
 }
 
 // settle overwrites the dataset's record of its former properties with those that it is to have after
-// leaving, so that restore applies them.
+// leaving, so that GiveBack applies them.
 func (l Leaving) settle(ctx context.Context, e Engine) error {
 	d := l.Dataset
-	to, err := parseWas(local(d, markWas))
+	to, err := home.OriginalOf(d)
 	if err != nil {
 		return err
 	}
-	if l.Name != local(d, markFrom) || l.Stays() && d.Mountpoint != to.path { // it keeps its current mountpoint
-		now, err := readFormerState(ctx, e, d)
+	if l.Name != d.Local(naming.MarkFrom) || l.Stays() && d.Mountpoint != to.Path { // it keeps its current mountpoint
+		now, err := home.ReadOriginal(ctx, e, d)
 		if err != nil {
 			return err
 		}
-		to = was{props: map[string]string{zfs.PropReadOnly: off}, path: d.Mountpoint, mounted: true} // it would inherit readonly=on from its parent
-		for _, name := range []string{zfs.PropMountpoint, propShareNFS, propShareSMB} {
-			if own := now.props[name]; own != "" {
-				to.props[name] = own
+		to = home.Original{Props: map[string]string{zfs.PropReadOnly: off}, Path: d.Mountpoint, Mounted: true} // it would inherit readonly=on from its parent
+		for _, name := range []string{zfs.PropMountpoint, zfs.PropShareNFS, zfs.PropShareSMB} {
+			if own := now.Props[name]; own != "" {
+				to.Props[name] = own
 			}
 		}
 	}
 	switch {
 	case !l.Active:
-		to.props[zfs.PropReadOnly] = on
-	case to.props[zfs.PropReadOnly] == on:
-		to.props[zfs.PropReadOnly] = off
+		to.Props[zfs.PropReadOnly] = on
+	case to.Props[zfs.PropReadOnly] == on:
+		to.Props[zfs.PropReadOnly] = off
 	}
-	to.mounted = (to.mounted || l.Active) && to.path != "" && (!d.Encrypted || d.KeyLoaded)
-	return e.Set(ctx, d.Name, map[string]string{markWas: to.String()})
+	to.Mounted = (to.Mounted || l.Active) && to.Path != "" && (!d.Encrypted || d.KeyLoaded)
+	return e.Set(ctx, d.Name, map[string]string{naming.MarkWas: to.String()})
 }

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -26,14 +27,14 @@ func TestPoolWithoutAFeatureOfTheStream(t *testing.T) {
 	a.start()
 	b.start()
 	keeps := func(flags string) func() bool {
-		return func() bool { ds, _, _ := b.fs.Peek(b.dataset()); return local(ds, markFlags) == flags }
+		return func() bool { ds, _, _ := b.fs.Peek(b.dataset()); return ds.Local(naming.MarkFlags) == flags }
 	}
 	c.until("writable", func() bool { return a.report().GetWritable() })
 	a.write("one\n")
 	c.until("in sync", inSync(a, b))
 	c.until("the first copy does without", keeps("large-blocks"))
 	// A copy that took such streams before somebody's data were compressed in another way.
-	c.must(b.fs.Set(t.Context(), b.dataset(), map[string]string{markFlags: "compressed+large-blocks"}))
+	c.must(b.fs.Set(t.Context(), b.dataset(), map[string]string{naming.MarkFlags: "compressed+large-blocks"}))
 	b.worker.Look()
 	refuse.Store(true)
 	a.write("two\n")

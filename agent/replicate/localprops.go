@@ -52,25 +52,3 @@ func (w *Worker) withShareProps(share properties.Values, props map[string]string
 func refusedValue(err error) bool {
 	return errors.Is(err, zfs.ErrInvalid) || errors.Is(err, zfs.ErrUnsupported) || errors.Is(err, zfs.ErrPermission) || errors.Is(err, zfs.ErrUnclassified)
 }
-
-// pinInherited sets locally the inherited or default properties, such as acltype, whose values would
-// change when the dataset is renamed below parent. A storage property that is at its default is not
-// pinned, and follows the parent.
-func (w *Worker) pinInherited(ctx context.Context, name, parent string) error {
-	now, err := allProperties(ctx, w.cfg.Engine, name)
-	base, unread := allProperties(ctx, w.cfg.Engine, parent)
-	if err = errors.Join(err, unread); err != nil {
-		return err
-	}
-	pinned := map[string]string{}
-	for prop, p := range now {
-		chosen := p.Source == zfs.SourceInherited || p.Source == zfs.SourceDefault && zfs.ClassOf(prop) != zfs.ClassStorage
-		if chosen && p.Value != base[prop].Value && zfs.Travels(prop, p.Value) {
-			pinned[prop] = p.Value
-		}
-	}
-	if len(pinned) == 0 {
-		return nil
-	}
-	return w.cfg.Engine.Set(ctx, name, pinned)
-}

@@ -132,7 +132,7 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 // prune updates the holds and destroys the snapshots that retention does not keep.
 func (w *Worker) prune(ctx context.Context) error {
 	begun := time.Now()
-	if err := w.checkIdentity(ctx); err != nil {
+	if err := w.home().Verify(ctx); err != nil {
 		return err
 	}
 	if err := w.settle(ctx); err != nil {

@@ -37,13 +37,13 @@ func (s *state) newCopy() bool { return s.isMember() && s.following() && s.f.for
 // marked reports whether m belongs to this replica, including marks that restore is removing.
 func (s *state) marked(m marks) bool {
 	id := s.a.GetReplicaId()
-	return m.replica == id || m.replica == releasedPrefix+id
+	return m.replica == id || m.replica == naming.ReleasedPrefix+id
 }
 
 // recorded reports whether recordFormer has completed on the dataset that is to be adopted.
 func (s *state) recorded() bool {
 	f := s.f.former
-	return f.marks.share == s.a.GetShareId() && f.marks.replica == s.a.GetReplicaId() && local(f.ds, markWas) != ""
+	return f.marks.share == s.a.GetShareId() && f.marks.replica == s.a.GetReplicaId() && f.ds.Local(naming.MarkWas) != ""
 }
 
 // adoptionRules returns the rules that adopt an existing dataset: compare it with the source, record its
@@ -91,7 +91,7 @@ func (s *state) adoptionObstacle() unmanageable {
 	case f.marks.replica != "" && !s.marked(f.marks) && !s.adoptsOrphan():
 		return unfitf("dataset %s carries the marks of replica %s: unmanage that one, or remove its tarn: properties", d.Name, f.marks.replica)
 	case s.isMember() && s.following() && Excluded(*d):
-		return unfitf("dataset %s has %s=on, and tarn leaves it alone: exclude its namesake on the active host, too, or rename one of them", d.Name, Exclude)
+		return unfitf("dataset %s has %s=on, and tarn leaves it alone: exclude its namesake on the active host, too, or rename one of them", d.Name, naming.Exclude)
 	case f.volume:
 		return unfitf("%s is no file system: tarn shares file systems, volumes it leaves alone", d.Name)
 	case f.below != "" && !s.inTree():
@@ -151,15 +151,12 @@ func (s *state) tooSmall() unmanageable {
 // releaseRules returns the rules that give a replica's dataset back: unexport and unmount it, remove
 // tarn's holds, rename it to its former name, and restore its properties.
 func releaseRules(s *state) []rule {
-	f, from := &s.f, s.a.GetManagedFrom()
+	f, from := &s.f, s.nameAfterRelease()
 	mine := f.ds != nil && s.marked(f.marks)
 	under := f.former != nil && s.marked(f.former.marks)
 	taken := f.former != nil && !under
 	// The active replica in place, and a dataset whose adoption did not end, stay mounted.
 	stays := s.inPlace() && (f.marks.role == rolePrimary || f.marks.role == "")
-	if s.inPlace() {
-		from = ""
-	}
 	return []rule{
 		must(s.inPlace() && f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{f.away, s.l.dataset()})),
 		must(mine && s.unclaimed(), do(doClaim)),
@@ -169,13 +166,19 @@ func releaseRules(s *state) []rule {
 		must(mine && !s.untied && (!stays || f.marks.role != ""), do(doUntie)),
 		must(mine && from != "" && taken, refuseManaging(unfitf("the name %s is taken: rename that dataset, then the share's can have it back", from))),
 		must(mine && from != "" && f.orphan, refuseManaging(unfitf("%s does not exist any more: create it, then %s can be put back", path.Dir(from), from))),
-		must(mine && from != "", do(doGiveBack)),
-		must(mine, do(doRestore)),
-		must(under, do(doRestoreFormer)),
+		must(mine || under, do(doGiveBack)),
 		must(s.stagingToken(), do(doAbortStaging)),
 		must(f.staging != nil, do(doDropStaging)),
 		must(true, do(doGone)),
 	}
+}
+
+// nameAfterRelease returns the name that the dataset gets back, or "" if it keeps its name.
+func (s *state) nameAfterRelease() string {
+	if s.inPlace() {
+		return ""
+	}
+	return s.a.GetManagedFrom()
 }
 
 // unadopted reports whether an existing snapshot has yet to be renamed to a user's snapshot.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/home"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
 	"tarn/internal/testenv"
@@ -44,10 +45,10 @@ func (h *testHost) portrait(name string) string {
 	if !ok {
 		return "none"
 	}
-	props, err := h.fs.Get(ctx, name, managedProps()...)
+	props, err := h.fs.Get(ctx, name, home.Managed()...)
 	h.c.must(err)
 	out := fmt.Sprintf("guid %v mounted %v at %q ro %v quota %v", ds.GUID, ds.Mounted, ds.Mountpoint, ds.ReadOnly, ds.Quota)
-	for _, p := range managedProps() {
+	for _, p := range home.Managed() {
 		out += fmt.Sprintf("\n%s %v", p, setOrNot(p, props[p]))
 	}
 	var marks []string
@@ -218,8 +219,8 @@ func TestTakeoverObstacles(t *testing.T) {
 		}, func(h *testHost) { h.c.must(h.fs.Destroy(ctx, foreignName+"/child")) }},
 		{"marks of another", foreignName, "marks of replica", func(h *testHost) {
 			h.foreign(foreignName)
-			h.c.must(h.fs.Set(ctx, foreignName, map[string]string{markReplica: "x"}))
-		}, func(h *testHost) { h.c.must(h.fs.Inherit(ctx, foreignName, markReplica)) }},
+			h.c.must(h.fs.Set(ctx, foreignName, map[string]string{naming.MarkReplica: "x"}))
+		}, func(h *testHost) { h.c.must(h.fs.Inherit(ctx, foreignName, naming.MarkReplica)) }},
 		{"a clone", testPool + "/clone", "is a clone", func(h *testHost) {
 			h.foreign(foreignName)
 			h.c.must(h.fs.Clone(ctx, foreignName+"@daily-1", testPool+"/clone", nil))
@@ -433,23 +434,6 @@ func TestNothingInCommonIsNotTakenOver(t *testing.T) {
 	if after := b.portrait(backupName); after != before || a.report().GetError() != nil {
 		t.Errorf("changed\n%s\nto\n%s", before, after)
 	}
-}
-
-func FuzzParseWas(f *testing.F) {
-	f.Add(was{props: map[string]string{zfs.PropQuota: "5", propShareNFS: "rw=@10.0.0.0/8,no_root_squash"}, mounted: true, path: "/a b/c&d"}.String())
-	f.Add("")
-	f.Add("path=..%2f&mounted=yes")
-	f.Add("prop.exec=off")
-	f.Fuzz(func(t *testing.T, text string) {
-		w, err := parseWas(text)
-		if err != nil {
-			return
-		}
-		again, err := parseWas(w.String())
-		if err != nil || again.String() != w.String() {
-			t.Errorf("%q reads as %+v, which reads as %+v, %v", text, w, again, err)
-		}
-	})
 }
 
 // TestForesees: what would come of taking something over is told as it would happen,

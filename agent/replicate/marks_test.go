@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/zfs"
 )
@@ -21,7 +22,7 @@ func TestMarksAreAllListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	others := []string{properties.Mark, Exclude, MarkFenced, zfs.PropSystemdIgnore}
+	others := []string{properties.Mark, naming.Exclude, naming.MarkFenced, zfs.PropSystemdIgnore}
 	found := len(others)
 	for _, name := range others {
 		if !slices.Contains(Marks(), name) {

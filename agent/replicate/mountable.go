@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"tarn/agent/home"
 	"tarn/zfs"
 )
 
@@ -16,11 +17,11 @@ func (s *state) formerPath() string {
 	if s.inPlace() {
 		return s.place.path
 	}
-	before, err := parseWas(local(*s.f.ds, markWas))
+	before, err := home.OriginalOf(*s.f.ds)
 	if err != nil {
 		return ""
 	}
-	return before.path
+	return before.Path
 }
 
 // misplaced reports whether an unmounted dataset has no mountpoint, or a different one than before its

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -13,22 +14,11 @@ import (
 
 // hasMountUnit reports whether a replica in place lacks the property.
 func (s *state) hasMountUnit() bool {
-	return s.inPlace() && s.f.ds != nil && !s.unclaimed() && local(*s.f.ds, zfs.PropSystemdIgnore) != on
+	return s.inPlace() && s.f.ds != nil && !s.unclaimed() && s.f.ds.Local(zfs.PropSystemdIgnore) != on
 }
 
 func (w *Worker) dropMountUnit(ctx context.Context) error {
 	d := *w.s.f.ds
-	was := cmp.Or(local(d, markIgnoreWas), local(d, zfs.PropSystemdIgnore), none)
-	return w.cfg.Engine.Set(ctx, d.Name, map[string]string{markIgnoreWas: was, zfs.PropSystemdIgnore: on})
-}
-
-// restoreMountUnit undoes dropMountUnit.
-func (w *Worker) restoreMountUnit(ctx context.Context, d zfs.Dataset) error {
-	switch local(d, markIgnoreWas) {
-	case "":
-		return nil
-	case off:
-		return w.cfg.Engine.Set(ctx, d.Name, map[string]string{zfs.PropSystemdIgnore: off})
-	}
-	return w.cfg.Engine.Inherit(ctx, d.Name, zfs.PropSystemdIgnore)
+	was := cmp.Or(d.Local(naming.MarkIgnoreWas), d.Local(zfs.PropSystemdIgnore), none)
+	return w.cfg.Engine.Set(ctx, d.Name, map[string]string{naming.MarkIgnoreWas: was, zfs.PropSystemdIgnore: on})
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -49,7 +50,7 @@ func TestKernelMountUnits(t *testing.T) {
 	a.start()
 	c.until("writable", func() bool { return a.report().GetWritable() })
 	a.kill()
-	for _, prop := range []string{zfs.PropSystemdIgnore, markIgnoreWas} { // as a released build has left it
+	for _, prop := range []string{zfs.PropSystemdIgnore, naming.MarkIgnoreWas} { // as a released build has left it
 		c.must(a.fs.Inherit(t.Context(), name, prop))
 	}
 	if !a.hasUnit(name) {
@@ -60,7 +61,8 @@ func TestKernelMountUnits(t *testing.T) {
 	a.kill()
 	all, _, err := PlanLeave(t.Context(), a.fs, a.pool)
 	c.must(err)
-	if c.must(all[0].GiveBack(t.Context(), a.fs)); !a.hasUnit(name) {
+	_, err = GiveBack(t.Context(), a.fs, all)
+	if c.must(err); !a.hasUnit(name) {
 		t.Error("the dataset has no unit after leaving")
 	}
 }
@@ -79,11 +81,12 @@ func TestMountUnitIsPreventedAndRestored(t *testing.T) {
 		a.start()
 		c.until("writable", func() bool { return a.report().GetWritable() })
 		a.kill()
-		during := local(a.peek(), zfs.PropSystemdIgnore)
+		during := a.peek().Local(zfs.PropSystemdIgnore)
 		all, _, err := PlanLeave(t.Context(), a.fs, a.pool)
 		c.must(err)
-		if c.must(all[0].GiveBack(t.Context(), a.fs)); during != on || local(a.peek(), zfs.PropSystemdIgnore) != own {
-			t.Errorf("%q became %q, and then %q", own, during, local(a.peek(), zfs.PropSystemdIgnore))
+		_, err = GiveBack(t.Context(), a.fs, all)
+		if c.must(err); during != on || a.peek().Local(zfs.PropSystemdIgnore) != own {
+			t.Errorf("%q became %q, and then %q", own, during, a.peek().Local(zfs.PropSystemdIgnore))
 		}
 	}
 }

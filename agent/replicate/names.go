@@ -6,66 +6,15 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/zfs"
 )
 
-// Marks are the ZFS user properties that identify a dataset as tarn's. Only local values count; values
-// that were received or inherited describe another dataset.
-const (
-	markShare   = "tarn:share"
-	markReplica = "tarn:replica"
-	markRole    = "tarn:role"
-	markEpoch   = "tarn:epoch"
-	// markOp is the promotion that fenced the dataset, or the rebase that is under way.
-	markOp = "tarn:op"
-	// markPeers lists the replicas that may have pulled from this dataset. It is used to find their
-	// holds on engines that cannot list holds.
-	markPeers = "tarn:peers"
-	// markBase is the GUID of the snapshot at which a divergent copy forked, or 0 for none.
-	markBase = "tarn:base"
-	// markFlags holds the flags of the streams that the replica received. They are kept for the
-	// replica's lifetime, because streams with other flags would not match its blocks.
-	markFlags = "tarn:flags"
-	// markSince is when a divergent copy was put aside, RFC 3339.
-	markSince = "tarn:since"
-	// markRoot is the revision of the root directory's owner and mode that was last applied. It keeps
-	// a restarted agent from undoing later changes by clients.
-	markRoot = "tarn:root"
-	// markReceived holds the periods in which the dataset followed another replica, as the text of
-	// retention.Periods.
-	markReceived = "tarn:received"
-	// markPlace is the agent's base, on a dataset in place. Several agents may share a pool.
-	markPlace = "tarn:place"
-	// markTree is the id of the share group, on a dataset in place.
-	markTree = "tarn:tree"
-)
-
-// Exclude is the user property with which people keep a dataset out of a share group (on), or take it in
-// against a pattern (off). It is inherited, and is no mark.
-const Exclude = "tarn:exclude"
-
-// MarkFenced is on a dataset that was fenced with its group before it could become a member.
-const MarkFenced = "tarn:fenced"
-
-// Marks of an adopted dataset.
-const (
-	// markFrom is its former full name, and markWas its former state, encoded by was.String.
-	markFrom = "tarn:managed-from"
-	markWas  = "tarn:managed-was"
-	// markEarlier is the createtxg of its newest snapshot at that time, if those up to it have to stay.
-	markEarlier = "tarn:earlier"
-	// markIgnoreWas is its own former value of zfs.PropSystemdIgnore, or "none".
-	markIgnoreWas = "tarn:ignore-was"
-	tarnMark      = "tarn:" // prefix of every mark
-	// releasedPrefix precedes the replica's ID in markReplica once the former properties are restored.
-	releasedPrefix = "released."
-)
-
 // Marks returns the names of the user properties that this package reads.
 func Marks() []string {
-	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot,
-		markReceived, markPlace, markTree, Exclude, MarkFenced, properties.Mark, markEarlier, markIgnoreWas, zfs.PropSystemdIgnore}
+	return []string{naming.MarkShare, naming.MarkReplica, naming.MarkRole, naming.MarkEpoch, naming.MarkOp, naming.MarkPeers, naming.MarkSince, naming.MarkFrom, naming.MarkWas, naming.MarkBase, naming.MarkFlags, naming.MarkRoot,
+		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore}
 }
 
 // Values of tarn:role.
@@ -118,21 +67,14 @@ type marks struct {
 }
 
 func marksOf(d zfs.Dataset) marks {
-	m := marks{share: local(d, markShare), replica: local(d, markReplica), role: local(d, markRole), op: local(d, markOp)}
+	m := marks{share: d.Local(naming.MarkShare), replica: d.Local(naming.MarkReplica), role: d.Local(naming.MarkRole), op: d.Local(naming.MarkOp)}
 	if m.op == noOp {
 		m.op = ""
 	}
-	if n, err := strconv.ParseUint(local(d, markEpoch), 10, 64); err == nil {
+	if n, err := strconv.ParseUint(d.Local(naming.MarkEpoch), 10, 64); err == nil {
 		m.epoch = n
 	}
 	return m
-}
-
-func local(d zfs.Dataset, name string) string {
-	if p, ok := d.User[name]; ok && p.Source == zfs.SourceLocal {
-		return p.Value
-	}
-	return ""
 }
 
 func (m marks) properties() map[string]string {
@@ -141,8 +83,8 @@ func (m marks) properties() map[string]string {
 		op = noOp
 	}
 	return map[string]string{
-		markShare: m.share, markReplica: m.replica, markRole: m.role,
-		markEpoch: strconv.FormatUint(m.epoch, 10), markOp: op,
+		naming.MarkShare: m.share, naming.MarkReplica: m.replica, naming.MarkRole: m.role,
+		naming.MarkEpoch: strconv.FormatUint(m.epoch, 10), naming.MarkOp: op,
 	}
 }
 
@@ -157,4 +99,6 @@ func (m marks) rebase() (common zfs.GUID, ok bool) {
 }
 
 // Owner returns the ids of the share and the replica that a dataset is marked with, or "".
-func Owner(d zfs.Dataset) (share, replica string) { return local(d, markShare), local(d, markReplica) }
+func Owner(d zfs.Dataset) (share, replica string) {
+	return d.Local(naming.MarkShare), d.Local(naming.MarkReplica)
+}

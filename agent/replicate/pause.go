@@ -50,23 +50,22 @@ func (w *Worker) Pause(ctx context.Context) error {
 	return <-done
 }
 
-// rename renames the replica's dataset. zfs-fuse cannot do that while a clone of one of its snapshots
-// is in use, so there the shares that are such clones are paused meanwhile.
-func (w *Worker) rename(ctx context.Context, to string) error {
-	if w.cfg.Lacks.RenameBesideClones && w.cfg.Pause != nil {
-		paused, resume := context.WithCancel(ctx)
-		defer resume()
-		all, err := w.cfg.Engine.Datasets(ctx, w.l.root())
-		if err != nil {
-			return fmt.Errorf("list clones: %w", err)
-		}
-		for _, clone := range clonesOf(all, w.l.dataset()) {
-			if err := w.cfg.Pause(paused, path.Base(clone)); err != nil {
-				return fmt.Errorf("pause the clone %s: %w", clone, err)
-			}
+// pauseClones pauses the shares that are clones of the replica's snapshots until ctx ends, if the engine cannot
+// rename a dataset while one of them is in use.
+func (w *Worker) pauseClones(ctx context.Context) error {
+	if !w.cfg.Lacks.RenameBesideClones || w.cfg.Pause == nil {
+		return nil
+	}
+	all, err := w.cfg.Engine.Datasets(ctx, w.l.root())
+	if err != nil {
+		return fmt.Errorf("list clones: %w", err)
+	}
+	for _, clone := range clonesOf(all, w.l.dataset()) {
+		if err := w.cfg.Pause(ctx, path.Base(clone)); err != nil {
+			return fmt.Errorf("pause the clone %s: %w", clone, err)
 		}
 	}
-	return w.cfg.Engine.Rename(ctx, w.l.dataset(), to)
+	return nil
 }
 
 // clonesOf returns the clones of a dataset's snapshots, and their clones.

@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strings"
 	"time"
 
+	"tarn/agent/home"
+	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -21,12 +22,15 @@ import (
 // If its dataset is renamed, the worker finds it by its marks and reports the new name, and the control
 // plane then assigns that name to a new worker.
 
-// Places grants replicas in place their names and paths; see place.Store.
-type Places interface {
-	Check(ctx context.Context, p place.Place) error
-	Claim(ctx context.Context, p place.Place) error
-	Release(ctx context.Context, replica string) error
-	Do(ctx context.Context, op place.Op, p place.Place) error
+// home returns the place where the replica's dataset lives.
+func (w *Worker) home() home.Home { return w.homeIn(w.s.a.GetGroupId()) }
+
+// homeIn is home for any goroutine. tree is the id of the replica's group.
+func (w *Worker) homeIn(tree string) home.Home {
+	return home.Of(home.Config{
+		Engine: w.cfg.Engine, Places: w.cfg.Places, Base: w.l.root(), Replica: w.l.replica, Dataset: w.l.place, Tree: tree,
+		Unprivileged: w.cfg.Unprivileged, NoPaths: w.cfg.Lacks.MountProperties, BeforeRename: w.pauseClones,
+	})
 }
 
 // placement is the state of the claim of a replica in place.
@@ -47,8 +51,8 @@ type placement struct {
 // PlacedBy returns the ID of the replica that d is in place for the agent with the given base dataset,
 // or "".
 func PlacedBy(d zfs.Dataset, root string) string {
-	if base := local(d, markPlace); base == "" || base != path.Base(root) || strings.HasPrefix(d.Name, root+"/") || marksOf(d).role == "" ||
-		strings.HasPrefix(marksOf(d).replica, releasedPrefix) {
+	if base := d.Local(naming.MarkPlace); base == "" || base != path.Base(root) || strings.HasPrefix(d.Name, root+"/") || marksOf(d).role == "" ||
+		strings.HasPrefix(marksOf(d).replica, naming.ReleasedPrefix) {
 		return ""
 	}
 	return marksOf(d).replica
@@ -61,7 +65,7 @@ func Locate(ctx context.Context, e Datasets, replica, name string) string {
 	for _, root := range []string{name, pool} {
 		list, err := e.Datasets(ctx, root)
 		for _, d := range list {
-			if PlacedBy(d, path.Join(pool, local(d, markPlace))) == replica {
+			if PlacedBy(d, path.Join(pool, d.Local(naming.MarkPlace))) == replica {
 				return d.Name
 			}
 		}
@@ -81,7 +85,7 @@ func (s *state) inPlace() bool { return s.l.place != "" }
 func (s *state) adoptionPending(d zfs.Dataset) bool {
 	m := marksOf(d)
 	return s.inPlace() && s.a.GetManagedFrom() != "" && !s.a.GetEstablished() && s.a.GetRole() != tarnv1.Role_ROLE_RELEASING &&
-		(m.replica != s.l.replica || m.role == "" || local(d, markPlace) == "")
+		(m.replica != s.l.replica || m.role == "" || d.Local(naming.MarkPlace) == "")
 }
 
 // placed returns the dataset under the replica's name, adopted or not, or a zero Dataset.
@@ -115,20 +119,20 @@ func (s *state) claimDue() bool {
 // mountpoint, and the error is reported.
 func (w *Worker) claim(ctx context.Context) error {
 	s := &w.s
-	p := place.Place{Replica: w.l.replica, Dataset: w.l.place, Path: s.wantedPath(), Tree: s.a.GetGroupId(), Nested: strings.Contains(s.a.GetMemberName(), "/")}
-	next := placement{granted: true, wanted: p.Path, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived}
-	refused := w.cfg.Places.Claim(ctx, p)
+	dir, nested := s.wantedPath(), strings.Contains(s.a.GetMemberName(), "/")
+	next := placement{granted: true, wanted: dir, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived}
+	refused := w.home().Claim(ctx, dir, nested)
 	if _, taken := errors.AsType[place.Refusal](refused); refused != nil && (!taken || s.f.ds == nil) {
 		return refused
 	}
 	if next.complete = refused == nil; !next.complete {
-		p.Path = ""
-		if err := w.cfg.Places.Claim(ctx, p); err != nil {
+		dir = ""
+		if err := w.home().Claim(ctx, dir, nested); err != nil {
 			return err
 		}
 	}
 	if !w.cfg.Lacks.MountProperties {
-		next.path = p.Path
+		next.path = dir
 	}
 	s.pathTried, s.place = s.pathTried && next.path == s.place.path, next
 	return refused
@@ -137,59 +141,6 @@ func (w *Worker) claim(ctx context.Context) error {
 // offPath reports whether a replica in place has another mountpoint than the one that was granted.
 func (s *state) offPath() bool {
 	return s.place.path != "" && s.f.ds.Mountpoint != s.place.path && !s.pathTried
-}
-
-// placeProps returns the properties that a new dataset in place needs, because it inherits nothing from
-// the base. It returns none for other replicas.
-func (w *Worker) placeProps() map[string]string {
-	if !w.s.inPlace() {
-		return nil
-	}
-	props := map[string]string{markPlace: w.l.base}
-	if w.s.inTree() {
-		props[markTree] = w.s.a.GetGroupId()
-	}
-	if !w.cfg.Lacks.MountProperties {
-		maps.Copy(props, map[string]string{zfs.PropSetuid: off, zfs.PropDevices: off, propShareNFS: off, propShareSMB: off})
-	}
-	return props
-}
-
-// adoptInPlace completes an adoption without a rename. An active replica stays mounted and writable.
-func (w *Worker) adoptInPlace(ctx context.Context) error {
-	d, props := w.s.f.former.ds, w.placeProps()
-	have, err := getKnown(ctx, w.cfg.Engine, d.Name, zfs.PropSetuid, zfs.PropDevices, propShareNFS, propShareSMB)
-	if err != nil {
-		return err
-	}
-	for _, name := range []string{zfs.PropSetuid, zfs.PropDevices} {
-		if keepsRight(have[name], w.cfg.Unprivileged, !w.s.following()) {
-			delete(props, name)
-		}
-	}
-	m := w.newMarks(rolePrimary)
-	if props[zfs.PropCanMount] = noauto; w.s.following() {
-		m.role, props[zfs.PropReadOnly] = roleReplica, on
-	}
-	mark := props[markPlace]
-	delete(props, markPlace)
-	maps.Copy(props, m.properties())
-	if err := w.cfg.Engine.Set(ctx, d.Name, props); err != nil {
-		return fmt.Errorf("mark dataset: %w", err)
-	}
-	// tarn:place comes last and alone, since old versions of ZFS set one property after the other.
-	if err := w.cfg.Engine.Set(ctx, d.Name, map[string]string{markPlace: mark}); err != nil {
-		return fmt.Errorf("mark dataset: %w", err)
-	}
-	w.s.released = w.s.formerFree
-	w.log.Info("dataset adopted in place", "dataset", d.Name)
-	return nil
-}
-
-// keepsRight reports whether an adopted dataset keeps setuid or devices, whose state is p. staying means
-// that the dataset is an active replica in place, which goes on inheriting from its parent.
-func keepsRight(p zfs.Property, unprivileged, staying bool) bool {
-	return !unprivileged && (p.Source == zfs.SourceLocal || staying)
 }
 
 // legacyMount reports whether the dataset is mounted with mountpoint=legacy.
@@ -235,31 +186,11 @@ func (w *Worker) leftAlone() bool {
 	return f != nil && errors.Is(f.err, errUnmounted) && time.Now().Before(f.until) && !w.s.mounted()
 }
 
-// errReplaced stops work on a dataset that has only the name of the replica's.
-var errReplaced = fmt.Errorf("another dataset has the replica's name now: %w", zfs.ErrNotExist)
-
-// checkIdentity fails if the dataset of a replica in place was replaced by another of the same name.
-func (w *Worker) checkIdentity(ctx context.Context) error {
-	if !w.s.inPlace() {
-		return nil
-	}
-	return w.checkName(ctx, w.l.place)
-}
-
-// checkName fails unless the dataset of that name is the replica's. Any goroutine may call it.
-func (w *Worker) checkName(ctx context.Context, name string) error {
-	marked, err := w.cfg.Engine.Get(ctx, name, markReplica)
-	if err == nil && marked[markReplica].Value != w.cfg.ReplicaID {
-		return errReplaced
-	}
-	return err
-}
-
 // finish ends the life of the replica on this host.
 func (w *Worker) finish(ctx context.Context) error {
 	err := w.stopTarget(ctx)
-	if err == nil && w.s.inPlace() {
-		err = w.cfg.Places.Release(ctx, w.l.replica)
+	if err == nil {
+		err = w.home().Release(ctx)
 	}
 	w.s.gone = err == nil
 	return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
+	"tarn/agent/home"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/agent/stream"
@@ -22,7 +23,7 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	target := w.l.dataset()
 	if staging {
 		target = w.l.staging()
-		if err := w.ensureParent(ctx, w.l.root()+"/"+stagingDir); err != nil {
+		if err := home.CreateParent(ctx, w.cfg.Engine, w.l.root()+"/"+stagingDir); err != nil {
 			return fmt.Errorf("make staging area: %w", err)
 		}
 	}
@@ -77,7 +78,7 @@ func (w *Worker) request(a action) stream.Request {
 	}
 	if a.kind == doPullStaging {
 		if f.staging != nil {
-			req.Token, req.Flags = f.staging.ResumeToken, local(*f.staging, markFlags)
+			req.Token, req.Flags = f.staging.ResumeToken, f.staging.Local(naming.MarkFlags)
 		}
 		return req
 	}
@@ -120,7 +121,7 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	}
 	// Another tool may have created a local snapshot with the same name.
 	r.step.ToName = unusedAmong(job.known, p.Step.ToName)
-	receive.Target, receive.Expect, receive.Properties[markFlags] = job.target+"@"+r.step.ToName, p.Step.To, p.Step.Flags
+	receive.Target, receive.Expect, receive.Properties[naming.MarkFlags] = job.target+"@"+r.step.ToName, p.Step.To, p.Step.Flags
 	return w.receive(ctx, job, r, p, receive)
 }
 

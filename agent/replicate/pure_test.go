@@ -77,7 +77,7 @@ func takeoverState(role tarnv1.Role, change func(*state)) *state {
 // record notes on the dataset whose it is to become.
 func (s *state) record() {
 	s.f.former.marks = marks{share: "s", replica: "r"}
-	s.f.former.ds.User[markWas] = zfs.Property{Value: "path=", Source: zfs.SourceLocal}
+	s.f.former.ds.User[naming.MarkWas] = zfs.Property{Value: "path=", Source: zfs.SourceLocal}
 }
 
 func TestStep(t *testing.T) {
@@ -137,10 +137,10 @@ func TestStep(t *testing.T) {
 		{"diverged: recorded before anything moves", stateFor(secondary, 3, replica, func(s *state) { g := zfs.GUID(1); s.diverged = &g }), doMark},
 		{"rebase recorded: put aside", stateFor(secondary, 3, marks{role: roleReplica, epoch: 3, op: rebasePrefix + "1"}, nil), doPutAside},
 		{"put aside: clone", stateFor(secondary, 3, replica, func(s *state) {
-			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{markOp: {Value: rebasePrefix + "1", Source: zfs.SourceLocal}}}}
+			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{naming.MarkOp: {Value: rebasePrefix + "1", Source: zfs.SourceLocal}}}}
 		}), doRebase},
 		{"a mark that was received is no record", stateFor(secondary, 3, replica, func(s *state) {
-			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{markOp: {Value: rebasePrefix + "1", Source: zfs.SourceReceived}}}}
+			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{naming.MarkOp: {Value: rebasePrefix + "1", Source: zfs.SourceReceived}}}}
 		}), doFinishAside},
 		{"cloned: promote", stateFor(secondary, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"}; s.f.ds.Origin = "p/x@c" }), doPromote},
 		{"promoted: record", stateFor(secondary, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"} }), doFinishAside},
@@ -176,19 +176,19 @@ func TestStep(t *testing.T) {
 		{"takeover: a missing dataset of an old share is missing", takeoverState(active, func(s *state) { s.a.Established = true }), doRefuse},
 		{"takeover: a received record is none", takeoverState(active, func(s *state) {
 			s.record()
-			s.f.former.ds.User[markWas] = zfs.Property{Value: "path=", Source: zfs.SourceReceived}
+			s.f.former.ds.User[naming.MarkWas] = zfs.Property{Value: "path=", Source: zfs.SourceReceived}
 		}), doRecord},
 		{"giving back: out of reach", stateFor(releasing, 3, primary, func(s *state) { s.export = nil }), doUnexport},
 		{"giving back: handles may be open", stateFor(releasing, 3, primary, func(s *state) { s.released = false }), doUnmount},
 		{"giving back: holds", stateFor(releasing, 3, primary, nil), doUntie},
-		{"giving back: where it is", stateFor(releasing, 3, primary, func(s *state) { s.untied = true }), doRestore},
+		{"giving back: where it is", stateFor(releasing, 3, primary, func(s *state) { s.untied = true }), doGiveBack},
 		{"giving back: under its name", stateFor(releasing, 3, primary, func(s *state) { s.untied, s.a.ManagedFrom = true, "p/x" }), doGiveBack},
 		{"giving back: the name is taken", stateFor(releasing, 3, primary, func(s *state) {
 			s.untied, s.a.ManagedFrom, s.f.former = true, "p/x", &former{ds: zfs.Dataset{Name: "p/x"}}
 		}), doRefuse},
 		{"giving back: the parent has gone", stateFor(releasing, 3, primary, func(s *state) { s.untied, s.a.ManagedFrom, s.f.orphan = true, "p/x/y", true }), doRefuse},
-		{"giving back: what it was", takeoverState(releasing, (*state).record), doRestoreFormer},
-		{"giving back: marks half removed", takeoverState(releasing, func(s *state) { s.f.former.marks.replica = releasedPrefix + "r" }), doRestoreFormer},
+		{"giving back: what it was", takeoverState(releasing, (*state).record), doGiveBack},
+		{"giving back: marks half removed", takeoverState(releasing, func(s *state) { s.f.former.marks.replica = naming.ReleasedPrefix + "r" }), doGiveBack},
 		{"giving back: never taken", takeoverState(releasing, nil), doGone},
 		{"giving back: an unfinished rebase first", stateFor(releasing, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"} }), doFinishAside},
 		{"removal: somebody's dataset stays", stateFor(deleting, 3, replica, func(s *state) { s.f.marks.replica = "x" }), doGone},

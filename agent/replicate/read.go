@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/home"
+	"tarn/agent/naming"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -27,8 +29,8 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	if f.ds != nil {
 		w.seek = w.seek || !w.s.inPlace() || marksOf(*f.ds).replica == l.replica
 		f.astray = w.s.inPlace() && !f.ds.Mounted && len(zfs.MountedAt(f.ds.Name)) > 0
-		f.marks, f.received = marksOf(*f.ds), retention.ParsePeriods(local(*f.ds, markReceived))
-		f.earlier, _ = strconv.ParseUint(local(*f.ds, markEarlier), 10, 64) // 0 without the mark
+		f.marks, f.received = marksOf(*f.ds), retention.ParsePeriods(f.ds.Local(naming.MarkReceived))
+		f.earlier, _ = strconv.ParseUint(f.ds.Local(naming.MarkEarlier), 10, 64) // 0 without the mark
 		w.unmeasured, w.measured = 0, time.Now()
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil {
 			return f, err
@@ -131,7 +133,7 @@ func (r renamedAway) Error() string {
 		return "the replica's dataset was put aside with its parent, as " + r.now + ", and waits until the parent has been copied anew"
 	}
 	return fmt.Sprintf("the replica's dataset was renamed to %s: rename it back with `zfs rename %s %s`, "+
-		"or, to go on without it, take tarn's mark off with `zfs inherit %s %s`", r.now, r.now, r.name, markReplica, r.now)
+		"or, to go on without it, take tarn's mark off with `zfs inherit %s %s`", r.now, r.now, r.name, naming.MarkReplica, r.now)
 }
 
 // findRenamed searches the pool for a dataset with this replica's marks under another name, and sets
@@ -309,14 +311,14 @@ func lookFormer(ctx context.Context, e Engine, from string) (*former, error) {
 // readDetails adds the facts that a listing of filesystems lacks: child volumes and the encryption
 // root.
 func (f *former) readDetails(ctx context.Context, e Properties) error {
-	children, err := getKnown(ctx, e, f.ds.Name, propChildren)
+	children, err := home.GetKnown(ctx, e, f.ds.Name, propChildren)
 	if err != nil {
 		return err
 	}
 	if n, err := strconv.ParseInt(children[propChildren].Value, 10, 64); err == nil && n > 0 && f.below == "" {
 		f.below = "a volume"
 	}
-	key, err := getKnown(ctx, e, f.ds.Name, propKeyRoot, propKeyStatus)
+	key, err := home.GetKnown(ctx, e, f.ds.Name, propKeyRoot, propKeyStatus)
 	if err != nil {
 		return err
 	}

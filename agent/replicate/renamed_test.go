@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/naming"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -75,7 +76,7 @@ func renamedCopy(t *testing.T, on maker) {
 	b.rename(b.dataset(), away)
 	a.write("three\n")
 	c.until("told again", b.tellsRenamed(away))
-	c.must(b.fs.Inherit(t.Context(), away, markReplica))
+	c.must(b.fs.Inherit(t.Context(), away, naming.MarkReplica))
 	c.until("a new copy", inSync(a, b))
 	if len(b.snapshots(away)) == 0 {
 		t.Error("the old copy is gone")

@@ -4,13 +4,14 @@ import (
 	"context"
 	"strconv"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
 // rootPending reports whether the assigned owner and mode of the root directory are not applied yet.
 func (s *state) rootPending() bool {
 	wish := s.a.GetRoot().GetRevision()
-	return wish != 0 && wish != s.rooted && local(*s.f.ds, markRoot) != strconv.FormatUint(wish, 10)
+	return wish != 0 && wish != s.rooted && s.f.ds.Local(naming.MarkRoot) != strconv.FormatUint(wish, 10)
 }
 
 // setRoot applies the assigned owner and mode to the root directory, once per revision; afterwards
@@ -21,7 +22,7 @@ func (w *Worker) setRoot(ctx context.Context) error {
 	if err := w.cfg.Engine.SetRoot(ctx, w.l.dataset(), zfs.RootDir{UID: wish.GetUid(), GID: wish.GetGid(), Mode: wish.GetMode()}); err != nil {
 		return err
 	}
-	if err := w.cfg.Engine.Set(ctx, w.l.dataset(), map[string]string{markRoot: strconv.FormatUint(wish.GetRevision(), 10)}); err != nil {
+	if err := w.cfg.Engine.Set(ctx, w.l.dataset(), map[string]string{naming.MarkRoot: strconv.FormatUint(wish.GetRevision(), 10)}); err != nil {
 		return err
 	}
 	w.s.rooted = wish.GetRevision()

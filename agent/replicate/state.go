@@ -23,7 +23,7 @@ type state struct {
 	export *exportState
 	// pulling means that a stream is being received in the background.
 	pulling bool
-	// flags holds the flags of the last stream, to be stored in markFlags. otherFlags is the second
+	// flags holds the flags of the last stream, to be stored in naming.MarkFlags. otherFlags is the second
 	// guess, tried once if the dataset has no such mark and the first guess was rejected.
 	flags, otherFlags string
 	// lighter holds reduced flags for the next stream, after the pool rejected one as unsupported.

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/home"
+	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -102,7 +104,7 @@ func managedStaysManaged(t *testing.T, on maker) {
 	a.start()
 	c.until("put aside", func() bool { return len(a.report().GetDivergentCopies()) == 1 && inSync(b, a)() })
 	ds, _, _ := a.fs.Peek(a.dataset())
-	if a.mem != nil && ds.Mountpoint != path || local(ds, markFrom) != foreignName || local(ds, markWas) == "" {
+	if a.mem != nil && ds.Mountpoint != path || ds.Local(naming.MarkFrom) != foreignName || ds.Local(naming.MarkWas) == "" {
 		t.Errorf("mounted at %s, was at %s; marks %v", ds.Mountpoint, path, ds.User)
 	}
 	if aside, _, _ := a.fs.Peek(a.report().GetDivergentCopies()[0].GetDataset()); aside.Name == "" || aside.Mountpoint == path {
@@ -120,7 +122,7 @@ func managedSentAgain(t *testing.T, on maker) {
 	a.foreign(foreignName)
 	ds, _, _ := a.fs.Peek(foreignName)
 	path := ds.Mountpoint
-	props, err := a.fs.Get(t.Context(), foreignName, managedProps()...)
+	props, err := a.fs.Get(t.Context(), foreignName, home.Managed()...)
 	c.must(err)
 	a.lease.set(1)
 	a.assign(manages(a.active(1), foreignName))
@@ -141,14 +143,14 @@ func managedSentAgain(t *testing.T, on maker) {
 	c.until("in sync from scratch", inSync(b, a))
 	c.until("old data kept", func() bool { return len(a.report().GetDivergentCopies()) == 1 })
 	ds, _, _ = a.fs.Peek(a.dataset())
-	if a.mem != nil && ds.Mountpoint != path || local(ds, markFrom) != foreignName || local(ds, markWas) == "" {
+	if a.mem != nil && ds.Mountpoint != path || ds.Local(naming.MarkFrom) != foreignName || ds.Local(naming.MarkWas) == "" {
 		t.Errorf("mounted at %s, was at %s; marks %v", ds.Mountpoint, path, ds.User)
 	}
 	a.assign(manages(a.assignment(tarnv1.Role_ROLE_RELEASING, 2), foreignName))
 	c.until("given back", func() bool { return a.report().GetGone() })
-	now, err := a.fs.Get(t.Context(), foreignName, managedProps()...)
+	now, err := a.fs.Get(t.Context(), foreignName, home.Managed()...)
 	c.must(err)
-	for _, p := range managedProps() {
+	for _, p := range home.Managed() {
 		if setOrNot(p, now[p]) != setOrNot(p, props[p]) {
 			t.Errorf("%s was %v, is %v", p, props[p], now[p])
 		}

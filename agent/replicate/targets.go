@@ -3,7 +3,6 @@ package replicate
 import (
 	"context"
 
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -45,7 +44,7 @@ func (s *state) targetMustStop() bool {
 func (w *Worker) startTarget(ctx context.Context) error {
 	name := w.s.wantedTarget()
 	if w.s.a.GetTree() != nil {
-		if err := w.inTurn(ctx, place.AwaitMounts); err != nil {
+		if err := w.home().AwaitMounts(ctx); err != nil {
 			return err
 		}
 	}

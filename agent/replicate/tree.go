@@ -2,12 +2,13 @@ package replicate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"tarn/agent/home"
+	"tarn/agent/naming"
 	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -16,14 +17,11 @@ import (
 // The datasets of a share group have a worker each. Workers do not know each other: one that depends on
 // another's dataset tries, and waits.
 
-// errWaits marks the failure of an action that waits for another dataset of the tree.
-var errWaits = errors.New("other datasets of the group come first")
-
 // TreeOf returns the id of the share group of a dataset in place, or "".
-func TreeOf(d zfs.Dataset) string { return local(d, markTree) }
+func TreeOf(d zfs.Dataset) string { return d.Local(naming.MarkTree) }
 
 // Excluded reports whether a dataset's property keeps it out of share groups.
-func Excluded(d zfs.Dataset) bool { return IsOn(d.User[Exclude].Value) }
+func Excluded(d zfs.Dataset) bool { return IsOn(d.User[naming.Exclude].Value) }
 
 // IsOn reports whether a value of the property Exclude means yes.
 func IsOn(value string) bool {
@@ -31,7 +29,7 @@ func IsOn(value string) bool {
 }
 
 // WasFenced reports whether a dataset is read-only and not mounted only because of a fence.
-func WasFenced(d zfs.Dataset) bool { return local(d, MarkFenced) != "" }
+func WasFenced(d zfs.Dataset) bool { return d.Local(naming.MarkFenced) != "" }
 
 // WasOwner reports whether a dataset's marks say that it was last the active replica.
 func WasOwner(d zfs.Dataset) bool {
@@ -42,39 +40,15 @@ func (s *state) inTree() bool { return s.inPlace() && s.a.GetGroupId() != "" }
 
 func (s *state) isMember() bool { return s.inTree() && s.a.GetMemberName() != "" }
 
-// inTurn performs a task that may have to wait for other datasets of the tree.
-func (w *Worker) inTurn(ctx context.Context, op place.Op) error {
-	err := w.cfg.Places.Do(ctx, op, place.Place{Replica: w.l.replica, Tree: w.s.a.GetGroupId()})
-	if why, waits := errors.AsType[place.Refusal](err); waits {
-		return fmt.Errorf("%w: %s", errWaits, why)
-	}
-	return err
-}
-
-func (w *Worker) mount(ctx context.Context, name string) error {
-	if w.s.inTree() {
-		return w.inTurn(ctx, place.Mount)
-	}
-	return w.cfg.Engine.Mount(ctx, name)
-}
-
-// clearBelow prepares the unmount of a dataset of a tree.
-func (w *Worker) clearBelow(ctx context.Context) error {
-	if !w.s.inTree() || w.s.unclaimed() {
-		return nil
-	}
-	return w.inTurn(ctx, place.Clear)
-}
-
 // exportPatience is how long after its mount a dataset of a tree is kept from clients while others are not
 // mounted yet. Clients would write into the directories below those.
 const exportPatience = 30 * time.Second
 
 func (w *Worker) awaitTreeForExport(ctx context.Context) error {
-	if !w.s.inTree() || len(w.s.a.GetExports().GetRules()) == 0 || time.Since(w.s.mountedAt) > exportPatience {
+	if len(w.s.a.GetExports().GetRules()) == 0 || time.Since(w.s.mountedAt) > exportPatience {
 		return nil
 	}
-	return w.inTurn(ctx, place.AwaitMounts)
+	return w.home().AwaitMounts(ctx)
 }
 
 // mustMove reports whether the copy of a member has yet to repeat a rename.
@@ -87,11 +61,6 @@ func (w *Worker) moveInTree(ctx context.Context) error {
 	return w.cfg.Places.Do(ctx, place.Move, place.Place{Replica: w.l.replica, Dataset: w.s.a.GetWantedDataset()})
 }
 
-// reunite takes back the children that were put aside with the dataset.
-func (w *Worker) reunite(ctx context.Context, aside string) error {
-	return w.cfg.Places.Do(ctx, place.Reunite, place.Place{Replica: w.l.replica, Dataset: aside})
-}
-
 // checkNoMembersBelow keeps a former member from being put aside for good together with other replicas.
 func (w *Worker) checkNoMembersBelow(ctx context.Context) error {
 	if !w.s.inTree() || !w.s.a.GetSetAside() {
@@ -100,7 +69,7 @@ func (w *Worker) checkNoMembersBelow(ctx context.Context) error {
 	list, err := w.cfg.Engine.Datasets(ctx, w.l.place)
 	for _, d := range list {
 		if id := PlacedBy(d, w.l.root()); id != "" && id != w.l.replica && w.cfg.Assigned(id) != "" {
-			return fmt.Errorf("%w: it waits until %s has been renamed or put aside", errWaits, d.Name)
+			return fmt.Errorf("%w: it waits until %s has been renamed or put aside", home.ErrWaits, d.Name)
 		}
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
@@ -21,7 +22,7 @@ type immeasurable struct {
 
 func (i *immeasurable) Dataset(ctx context.Context, name string) (zfs.Dataset, error) {
 	d, err := i.Host.Dataset(ctx, name)
-	if err == nil && i.on.Load() && local(d, markReplica) != "" {
+	if err == nil && i.on.Load() && d.Local(naming.MarkReplica) != "" {
 		return zfs.Dataset{}, &zfs.Error{Op: "get", Object: name, Class: zfs.ErrNoSpace}
 	}
 	return d, err
@@ -30,7 +31,7 @@ func (i *immeasurable) Dataset(ctx context.Context, name string) (zfs.Dataset, e
 func (i *immeasurable) Datasets(ctx context.Context, root string) ([]zfs.Dataset, error) {
 	list, err := i.Host.Datasets(ctx, root)
 	for n := range list {
-		if i.on.Load() && local(list[n], markReplica) != "" {
+		if i.on.Load() && list[n].Local(naming.MarkReplica) != "" {
 			list[n].Written = -1
 		}
 	}

@@ -23,7 +23,7 @@ type view struct {
 	follow    *stream.Following
 	pull      *stream.Pull
 	received  retention.Periods
-	earlier   uint64 // see markEarlier
+	earlier   uint64 // see naming.MarkEarlier
 	quota     bool   // the dataset has one
 	lastState zfs.GUID
 	flags     string // of the streams by which the dataset was received

@@ -12,6 +12,7 @@ import (
 
 	"tarn/agent/cadence"
 	"tarn/agent/catalog"
+	"tarn/agent/home"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -43,7 +44,7 @@ type Config struct {
 	Base string
 	// Place is the dataset of a replica in place, which then needs Places; optional.
 	Place  string
-	Places Places
+	Places home.Places
 	// Assigned returns the dataset of another replica on this host, or "" for an unknown ID; optional.
 	Assigned func(replicaID string) string
 	// Targets are the host's systemd targets; optional.
@@ -318,9 +319,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties, g.NoHolds = w.past, w.serveProperties, w.l.place != ""
-	if name := w.l.place; name != "" {
-		g.Verify = func(ctx context.Context) error { return w.checkName(ctx, name) }
-	}
+	g.Verify = w.homeIn("").Verify
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
 	}
@@ -413,12 +412,6 @@ func (w *Worker) failed(k kind, err error) {
 }
 
 func (w *Worker) phase(name string, begun time.Time) { w.hooks.Phase(name, time.Since(begun)) }
-
-// ensureParent creates a container dataset, such as the base or .staging, unless it exists.
-func (w *Worker) ensureParent(ctx context.Context, name string) error {
-	props := map[string]string{zfs.PropCanMount: off, zfs.PropReadOnly: on}
-	return ignore(w.cfg.Engine.Create(ctx, name, props, true), zfs.ErrExists)
-}
 
 func (w *Worker) newMarks(role string) marks {
 	a := w.s.a

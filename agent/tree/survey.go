@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/internal/display"
@@ -122,7 +123,7 @@ func (s *surveyor) visit(d zfs.Dataset) {
 	case member != nil && !leaves(member):
 		s.visitMember(d, member, name, inside)
 	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/"):
-	case s.excludes(d.Name, d.User[replicate.Exclude].Value):
+	case s.excludes(d.Name, d.User[naming.Exclude].Value):
 		s.excluded[d.Name] = !IsContainer(d) || s.excluded[path.Dir(d.Name)]
 	case s.blocked[path.Dir(d.Name)]:
 		s.blocked[d.Name] = true
@@ -173,8 +174,8 @@ func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 		return "belongs to the replica " + id + " of another share", "unmanage that share"
 	case s.excluded[path.Dir(d.Name)]:
 		return "lies below a dataset that is excluded", "move it"
-	case id == "" && s.Predates != nil && !isOff(d.User[replicate.Exclude].Value) && s.Predates(d):
-		return "was on this host before the group moved here", "if it belongs to the group, `zfs set " + replicate.Exclude + "=off " + word + "`"
+	case id == "" && s.Predates != nil && !isOff(d.User[naming.Exclude].Value) && s.Predates(d):
+		return "was on this host before the group moved here", "if it belongs to the group, `zfs set " + naming.Exclude + "=off " + word + "`"
 	case d.Encrypted && d.EncryptionRoot != d.Name:
 		return "inherits the key of " + d.EncryptionRoot + ", and a failback could leave it unmountable",
 			"give it a key of its own: `zfs change-key -o keyformat=raw -o keylocation=file:///KEYFILE " + word + "`"
@@ -191,7 +192,7 @@ func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 	case len(d.Mountpoint) > 1024 || d.Mountpoint != path.Clean(d.Mountpoint) || strings.ContainsFunc(d.Mountpoint, unicode.IsControl):
 		return "has a mountpoint that is very long, has a control character, or is not written in its shortest form", "`zfs set mountpoint=PATH " + word + "`"
 	case s.isSystem(d):
-		return "is mounted at " + d.Mountpoint + ", a path of the operating system", "if it has a program's data below /var or /opt, `zfs set " + replicate.Exclude + "=off " + word + "`"
+		return "is mounted at " + d.Mountpoint + ", a path of the operating system", "if it has a program's data below /var or /opt, `zfs set " + naming.Exclude + "=off " + word + "`"
 	case len(s.Members)+int(s.out.GetFoundCount()) >= maxMembers:
 		return fmt.Sprintf("would be one more than the %d members that a group can have", maxMembers), "replicate parts of the tree as groups of their own"
 	}
@@ -200,7 +201,7 @@ func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 
 // isSystem reports whether a dataset is at a path of the operating system without having been asked for.
 func (s *surveyor) isSystem(d zfs.Dataset) bool {
-	asked := isOff(d.User[replicate.Exclude].Value) || s.rootPath != "" && strings.HasPrefix(d.Mountpoint, s.rootPath+"/")
+	asked := isOff(d.User[naming.Exclude].Value) || s.rootPath != "" && strings.HasPrefix(d.Mountpoint, s.rootPath+"/")
 	return place.IsSystemPath(d.Mountpoint) && !(asked && place.Allowable(d.Mountpoint))
 }
 
@@ -227,7 +228,7 @@ func (s *surveyor) block(dataset, why, remedy string) {
 	if s.blocked[dataset] = true; remedy != "" {
 		remedy += ", or "
 	}
-	s.say(fmt.Sprintf("dataset %s %s: %sleave it out with `zfs set %s=on %s`", dataset, why, remedy, replicate.Exclude, display.ShellWord(dataset)))
+	s.say(fmt.Sprintf("dataset %s %s: %sleave it out with `zfs set %s=on %s`", dataset, why, remedy, naming.Exclude, display.ShellWord(dataset)))
 }
 
 func (s *surveyor) say(obstacle string) {

@@ -1,0 +1,103 @@
+package home
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+
+	"tarn/agent/naming"
+	"tarn/agent/place"
+	"tarn/zfs"
+)
+
+// inPlace is the Home of a dataset with a readable name outside of the base. Users may rename it at any time.
+type inPlace struct{ belowBase }
+
+func (h inPlace) Claim(ctx context.Context, dir string, nested bool) error {
+	return h.Places.Claim(ctx, place.Place{Replica: h.Replica, Dataset: h.Dataset, Path: dir, Tree: h.Tree, Nested: nested})
+}
+
+func (h inPlace) Release(ctx context.Context) error { return h.Places.Release(ctx, h.Replica) }
+
+func (h inPlace) Verify(ctx context.Context) error {
+	got, err := h.Engine.Get(ctx, h.Dataset, naming.MarkReplica)
+	if mark := got[naming.MarkReplica]; err == nil && (mark.Value != h.Replica || mark.Source != zfs.SourceLocal) {
+		return ErrReplaced
+	}
+	return err
+}
+
+// NewProperties makes the dataset harmless, since it inherits nothing from the base.
+func (h inPlace) NewProperties() map[string]string {
+	props := map[string]string{naming.MarkPlace: path.Base(h.Base)}
+	if h.Tree != "" {
+		props[naming.MarkTree] = h.Tree
+	}
+	if !h.NoPaths {
+		maps.Copy(props, map[string]string{zfs.PropSetuid: off, zfs.PropDevices: off, zfs.PropShareNFS: off, zfs.PropShareSMB: off})
+	}
+	return props
+}
+
+func (h inPlace) Install(ctx context.Context, from string) error { return h.moveIn(ctx, from) }
+
+// Adopt needs no rename. An active replica stays mounted and writable.
+func (h inPlace) Adopt(ctx context.Context, d zfs.Dataset, marks map[string]string, active bool) error {
+	have, err := GetKnown(ctx, h.Engine, d.Name, zfs.PropSetuid, zfs.PropDevices)
+	if err != nil {
+		return err
+	}
+	maps.Copy(marks, h.NewProperties())
+	for _, name := range []string{zfs.PropSetuid, zfs.PropDevices} {
+		if KeepsRight(have[name], h.Unprivileged, active) {
+			delete(marks, name)
+		}
+	}
+	if marks[zfs.PropCanMount] = noauto; !active {
+		marks[zfs.PropReadOnly] = on
+	}
+	// tarn:place comes last and alone, since old versions of ZFS set one property after the other.
+	last := map[string]string{naming.MarkPlace: marks[naming.MarkPlace]}
+	delete(marks, naming.MarkPlace)
+	for _, props := range []map[string]string{marks, last} {
+		if err := h.Engine.Set(ctx, d.Name, props); err != nil {
+			return fmt.Errorf("mark dataset: %w", err)
+		}
+	}
+	return nil
+}
+
+// KeepsRight reports whether an adopted dataset keeps setuid or devices, whose state is p. staying means
+// that the dataset is an active replica in place, which goes on inheriting from its parent.
+func KeepsRight(p zfs.Property, unprivileged, staying bool) bool {
+	return !unprivileged && (p.Source == zfs.SourceLocal || staying)
+}
+
+// inTree is the Home of a dataset of a share group. Root's record of places orders the mounts of a tree.
+type inTree struct{ inPlace }
+
+// inTurn performs a task that may have to wait for other datasets of the tree.
+func (h inTree) inTurn(ctx context.Context, op place.Op) error {
+	err := h.Places.Do(ctx, op, place.Place{Replica: h.Replica, Tree: h.Tree})
+	if why, waits := errors.AsType[place.Refusal](err); waits {
+		return fmt.Errorf("%w: %s", ErrWaits, why)
+	}
+	return err
+}
+
+func (h inTree) Mount(ctx context.Context, _ string) error { return h.inTurn(ctx, place.Mount) }
+func (h inTree) Replay(ctx context.Context) error          { return h.inTurn(ctx, place.Replay) }
+func (h inTree) AwaitMounts(ctx context.Context) error     { return h.inTurn(ctx, place.AwaitMounts) }
+
+func (h inTree) Unmount(ctx context.Context, name string, force bool) error {
+	if err := h.inTurn(ctx, place.Clear); err != nil {
+		return err
+	}
+	return h.Engine.Unmount(ctx, name, force)
+}
+
+func (h inTree) Succeed(ctx context.Context, aside string) error {
+	return h.Places.Do(ctx, place.Reunite, place.Place{Replica: h.Replica, Dataset: aside})
+}

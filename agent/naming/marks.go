@@ -1,0 +1,53 @@
+package naming
+
+// Marks are the ZFS user properties that identify a dataset as tarn's. Only local values count; values
+// that were received or inherited describe another dataset.
+const (
+	MarkShare   = "tarn:share"
+	MarkReplica = "tarn:replica"
+	MarkRole    = "tarn:role"
+	MarkEpoch   = "tarn:epoch"
+	// MarkOp is the promotion that fenced the dataset, or the rebase that is under way.
+	MarkOp = "tarn:op"
+	// MarkPeers lists the replicas that may have pulled from this dataset. It is used to find their
+	// holds on engines that cannot list holds.
+	MarkPeers = "tarn:peers"
+	// MarkBase is the GUID of the snapshot at which a divergent copy forked, or 0 for none.
+	MarkBase = "tarn:base"
+	// MarkFlags holds the flags of the streams that the replica received. They are kept for the
+	// replica's lifetime, because streams with other flags would not match its blocks.
+	MarkFlags = "tarn:flags"
+	// MarkSince is when a divergent copy was put aside, RFC 3339.
+	MarkSince = "tarn:since"
+	// MarkRoot is the revision of the root directory's owner and mode that was last applied. It keeps
+	// a restarted agent from undoing later changes by clients.
+	MarkRoot = "tarn:root"
+	// MarkReceived holds the periods in which the dataset followed another replica, as the text of
+	// retention.Periods.
+	MarkReceived = "tarn:received"
+	// MarkPlace is the agent's base, on a dataset in place. Several agents may share a pool.
+	MarkPlace = "tarn:place"
+	// MarkTree is the id of the share group, on a dataset in place.
+	MarkTree = "tarn:tree"
+)
+
+// Exclude is the user property with which people keep a dataset out of a share group (on), or take it in
+// against a pattern (off). It is inherited, and is no mark.
+const Exclude = "tarn:exclude"
+
+// MarkFenced is on a dataset that was fenced with its group before it could become a member.
+const MarkFenced = "tarn:fenced"
+
+// Marks of an adopted dataset.
+const (
+	// MarkFrom is its former full name, and MarkWas its former state, encoded by home.Original.String.
+	MarkFrom = "tarn:managed-from"
+	MarkWas  = "tarn:managed-was"
+	// MarkEarlier is the createtxg of its newest snapshot at that time, if those up to it have to stay.
+	MarkEarlier = "tarn:earlier"
+	// MarkIgnoreWas is its own former value of zfs.PropSystemdIgnore, or "none".
+	MarkIgnoreWas = "tarn:ignore-was"
+	MarkPrefix    = "tarn:" // prefix of every mark
+	// ReleasedPrefix precedes the replica's ID in MarkReplica once the former properties are restored.
+	ReleasedPrefix = "released."
+)
