@@ -93,6 +93,8 @@ type Interface = endpoint.Interface
 type PoolConfig struct {
 	// Name of the pool, the first component of its datasets. Required.
 	Name string `toml:"name"`
+	// FormerName is the name that the pool had before; its replicas follow it. `tarn setup --reclaim` sets it.
+	FormerName string `toml:"former_name"`
 	// Path is the pool's directory. It is required with storage "dir", and not allowed with other
 	// engines, which find a pool by its name.
 	Path string `toml:"path"`

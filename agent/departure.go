@@ -1,13 +1,19 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
+	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
+	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/controlplane/client"
@@ -25,6 +31,7 @@ type Departure struct {
 	// Unmounted has, after Run, the errors of the datasets that could not be mounted and are no active replicas.
 	Unmounted []error
 	storage   Storage
+	pools     []string
 }
 
 // PlanDeparture inspects the given ZFS pools without changing them, and returns the plan. The caller
@@ -34,7 +41,7 @@ func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Departure{storage: storage}
+	d := &Departure{storage: storage, pools: pools}
 	for _, pool := range pools {
 		all, aside, err := replicate.PlanLeave(ctx, storage, pool)
 		if err != nil {
@@ -75,12 +82,109 @@ func (d *Departure) Run(ctx context.Context) (err error) {
 	d.Unmounted, err = replicate.GiveBack(ctx, d.storage, slices.Clone(d.Datasets))
 	errs := []error{err}
 	delete(bases, "")
+	for _, pool := range d.pools {
+		errs = append(errs, d.restoreOthers(ctx, pool))
+	}
 	for base := range bases {
 		if err := d.storage.Inherit(ctx, base, zfs.PropSystemdIgnore); err != nil && !errors.Is(err, zfs.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// restoreOthers undoes the changes of the datasets in trees that were no replicas, and mounts those below the active
+// replicas that ZFS would mount at boot.
+func (d *Departure) restoreOthers(ctx context.Context, pool string) error {
+	list, err := d.storage.Datasets(ctx, pool)
+	if err = cmp.Or(err, place.EndDeferrals(ctx, d.storage, list)); err != nil {
+		return err
+	}
+	below := map[string]bool{}
+	for _, l := range d.Datasets {
+		below[l.Name] = l.Stays()
+	}
+	for _, o := range list {
+		if replicate.WasFenced(o) {
+			err = errors.Join(err, cmp.Or(d.storage.Inherit(ctx, o.Name, zfs.PropReadOnly), d.storage.Inherit(ctx, o.Name, naming.MarkFenced)))
+		}
+		below[o.Name] = below[o.Name] || below[path.Dir(o.Name)] || replicate.WasFenced(o)
+		automatic := o.CanMount == "on" || o.Local(naming.MarkDeferred) != ""
+		if below[o.Name] && automatic && o.Mountpoint != "" && (!o.Encrypted || o.KeyLoaded) && len(zfs.MountedAt(o.Name)) == 0 {
+			if failed := d.storage.Mount(ctx, o.Name); failed != nil {
+				d.Unmounted = append(d.Unmounted, failed)
+			}
+		}
+	}
+	return err
+}
+
+// Bases returns the base datasets of the replicas.
+func (d *Departure) Bases() (names []string) {
+	for _, l := range d.Datasets {
+		if l.Base() != "" && !slices.Contains(names, l.Base()) {
+			names = append(names, l.Base())
+		}
+	}
+	return names
+}
+
+// leavingFile, in the agent's data directory, announces a departure for as long as it is locked. It contains
+// tellCluster if the cluster is to end the host's shares.
+const leavingFile, tellCluster = "leaving", "cluster"
+
+// AnnounceDeparture makes an agent that stops before the result is closed leave its active replicas in place mounted.
+// With cluster it does so only once the cluster has ended their shares.
+func AnnounceDeparture(cfg Config, cluster bool) (io.Closer, error) {
+	dir, err := os.OpenRoot(cfg.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()           //nolint:errcheck // nothing is written through it
+	_ = dir.Remove(leavingFile) // creating it reports the failure
+	file, err := dir.OpenFile(leavingFile, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+	if err != nil {
+		return nil, err
+	}
+	if cluster {
+		_, err = file.WriteString(tellCluster)
+	}
+	if err = errors.Join(err, file.Chmod(0o644), syscall.Flock(int(file.Fd()), syscall.LOCK_EX)); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// stayingAtDeparture returns the replicas that stay mounted although the agent stops. The dead-man guards them until
+// the cluster has ended their shares, so that no copy is promoted beside them.
+func (a *Agent) stayingAtDeparture() map[string]bool {
+	file, err := os.Open(filepath.Join(a.cfg.DataDir, leavingFile))
+	if err != nil {
+		return nil
+	}
+	defer file.Close() //nolint:errcheck // it was not written
+	text, err := io.ReadAll(file)
+	if err != nil || !errors.Is(syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
+		return nil
+	}
+	replicas := map[string]string{} // by share
+	for _, as := range a.workers.assignments() {
+		if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && a.cfg.place(as) != "" {
+			replicas[as.GetShareId()] = as.GetReplicaId()
+		}
+	}
+	var answer *tarnv1.LeaveResponse
+	if string(text) == tellCluster {
+		if answer, err = Leave(context.Background(), a.cfg, slices.Sorted(maps.Keys(replicas)), false); err != nil {
+			a.cfg.Logger.Warn("the cluster has not ended this host's shares, so they are unmounted", "err", err)
+			return nil
+		}
+	}
+	staying := map[string]bool{}
+	for share, id := range replicas {
+		staying[id] = !slices.Contains(answer.GetContinuedShareIds(), share)
+	}
+	return staying
 }
 
 // Served returns the shares of the datasets that become writable.
@@ -100,7 +204,7 @@ func (d *Departure) Follow(answer *tarnv1.LeaveResponse) {
 	}
 }
 
-// Leave calls AgentService.Leave with the identity of the host. Except in a dry run, the agent must have stopped.
+// Leave calls AgentService.Leave with the identity of the host. Except in a dry run, the workers must have stopped.
 func Leave(ctx context.Context, cfg Config, served []string, dryRun bool) (*tarnv1.LeaveResponse, error) {
 	material, err := identity.LoadMaterial(cfg.PKIDir)
 	if err != nil {

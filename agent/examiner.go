@@ -119,7 +119,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 		foresee = e.foreseeTree
 	}
 	found, err := foresee(ctx, q)
-	if err == nil && found.GetObstacle() == "" && !q.GetCreate() {
+	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
 		err = replicate.ForeseeHistory(ctx, e.storage, q, found)
 	}
 	return found, err

@@ -70,7 +70,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 		c.Pace = &offsite.Pace{Dir: f.lease.cfg.offsiteDir(), Pool: as.GetPool()}
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
 	}
-	c.AwaitParents = f.lease.workers.awaitParents
+	c.AwaitParents, c.AwaitGroup = f.lease.workers.awaitParents, f.lease.workers.awaitGroup
 	c.Place, c.Lacks.MountProperties = f.lease.cfg.place(as), f.lease.cfg.Storage == StorageDir
 	switch {
 	case as.GetRole() == tarnv1.Role_ROLE_DELETING:

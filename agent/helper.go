@@ -190,7 +190,7 @@ func CheckHelperFile(file string) error {
 func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	clients := endpoint.NewSeverer(dir)
 	return lease.DeadmanMain(dir, func(t lease.Target) error {
-		if !place.Handed(dir, t.Container.Root) {
+		if !place.Handed(dir, t.Container.Root, true) {
 			t.Container = lease.Container{}
 		}
 		if t.Engine == StorageZFS && t.Replica != "" {

@@ -143,7 +143,7 @@ func isRecovered(as *tarnv1.Assignment) bool {
 // awaitParents returns how long a group's member in a recovery has to wait for the members above it. Containers
 // would otherwise take their names.
 func (w *workers) awaitParents(member *tarnv1.Assignment) time.Duration {
-	if !isRecovered(member) {
+	if !isRecovered(member) && member.GetCloneSource() == nil {
 		return 0
 	}
 	all := w.assignments()

@@ -93,11 +93,11 @@ func AllowDataset(cfg Config, dataset, dir string, tree bool) error {
 	return place.Allow(cfg.rootDir(), dataset, dir, tree)
 }
 
-// HandTree is AllowDataset for an existing tree at its present mountpoint. takeBack undoes it, unless the tree
-// had been allowed before.
-func HandTree(ctx context.Context, cfg Config, dataset string) (takeBack func() error, err error) {
+// Hand is AllowDataset for an existing dataset or tree at its present mountpoint, if that needs root's consent.
+// takeBack undoes it, unless it had been allowed before.
+func Hand(ctx context.Context, cfg Config, dataset string, tree bool) (takeBack func() error, err error) {
 	takeBack = func() error { return nil }
-	if cfg.Helper.Socket == "" || place.Handed(cfg.rootDir(), dataset) {
+	if cfg.Helper.Socket == "" || place.Handed(cfg.rootDir(), dataset, tree) {
 		return takeBack, nil
 	}
 	storage, err := rootStorage(cfg)
@@ -105,13 +105,13 @@ func HandTree(ctx context.Context, cfg Config, dataset string) (takeBack func() 
 		return takeBack, err
 	}
 	d, err := storage.Dataset(ctx, dataset)
-	if err = errors.Join(err, storage.Close()); err != nil {
+	if err = errors.Join(err, storage.Close()); err != nil || !tree && cfg.Helper.Adopt && !place.IsSystemPath(replicate.PathOf(d)) {
 		return takeBack, err
 	}
-	if err := AllowDataset(cfg, dataset, replicate.PathOf(d), true); err != nil {
+	if err := AllowDataset(cfg, dataset, replicate.PathOf(d), tree); err != nil {
 		return takeBack, err
 	}
-	return func() error { return place.Disallow(cfg.rootDir(), dataset) }, nil
+	return func() error { return place.Disallow(cfg.rootDir(), dataset, tree) }, nil
 }
 
 // inPlace returns the ids of the assigned replicas that are in place on a pool, by their datasets.

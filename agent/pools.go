@@ -140,7 +140,7 @@ func (p *preparer) prepare(ctx context.Context, pool string) error {
 	if err != nil {
 		return fmt.Errorf("prepare %s: %w", root, err)
 	}
-	if err := p.orphans.Quiesce(ctx, pool); err != nil {
+	if err := p.orphans.Quiesce(ctx, nil, pool); err != nil {
 		// A client still has files open. The workers and the dead-man keep retrying.
 		p.cfg.Logger.Error("datasets that an earlier run left writable could not be unmounted yet", "pool", pool, "err", err)
 	}

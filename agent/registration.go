@@ -74,7 +74,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 // described as unavailable.
 func describePool(p PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
 	pool := &tarnv1.Pool{
-		Name: p.Name, AvailabilityZone: p.AvailabilityZone, ReplicationDomain: p.ReplicationDomain,
+		Name: p.Name, FormerName: p.FormerName, AvailabilityZone: p.AvailabilityZone, ReplicationDomain: p.ReplicationDomain,
 		TotalCapacityGib: float64(status.Size) / gib, FreeCapacityGib: float64(status.Free) / gib,
 		ReservedPercentage: p.ReservedPercentage, MaxOverSubscriptionRatio: p.MaxOverSubscriptionRatio,
 		ThinProvisioning: true, StorageProtocol: "NFS", Capabilities: maps.Clone(p.Capabilities),
@@ -104,7 +104,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_resume": able.Resume, "zfs_bookmarks": able.Bookmarks, "zfs_written": able.Written,
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
-		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true,
+		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -121,6 +121,9 @@ const standingFeature = "standing_rights"
 
 // inPlaceFeature is the capability to keep replicas in place.
 const inPlaceFeature = "in_place"
+
+// treePastFeature is the capability to revert and clone trees.
+const treePastFeature = "tree_past"
 
 // encryptionFeature is the capability that share types with tarn:encryption=on require.
 const encryptionFeature = extraspec.EncryptionKey

@@ -151,12 +151,13 @@ func (a *Agent) end(restart bool) error {
 	return errors.Join(err, a.retire())
 }
 
-// retire unexports and unmounts all writable replicas. If that fails, the dead-man stays armed and
+// retire unexports all writable replicas, and unmounts them unless they stay as the host leaves. If that fails, the dead-man stays armed and
 // fences them at their deadlines.
 func (a *Agent) retire() error {
+	staying := a.stayingAtDeparture()
 	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
 	defer cancel()
-	err := a.pools.orphans.Quiesce(ctx, a.pools.Present()...)
+	err := a.pools.orphans.Quiesce(ctx, staying, a.pools.Present()...)
 	a.lease.count("retire", err)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrStillMounted, err)

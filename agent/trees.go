@@ -12,8 +12,10 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/home"
 	"tarn/agent/naming"
 	"tarn/agent/place"
+	"tarn/agent/replicate"
 	"tarn/agent/tree"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -34,10 +36,13 @@ type trees struct {
 	cfg     Config
 	storage Storage
 	workers *workers
+	places  home.Places
 	// The maps belong to run.
 	created map[zfs.GUID]int64    // seconds since 1970
 	last    map[string]lastSurvey // by the replica of the group's share
-	missing map[string]time.Time  // since when, by the replica of the member
+	walked  map[zfs.GUID]walk
+	listed  map[string]listing   // by the name of a container
+	missing map[string]time.Time // since when, by the replica of the member
 }
 
 // lastSurvey says when a tree is to be surveyed again: at due, or as soon as its state differs.
@@ -49,6 +54,7 @@ type lastSurvey struct {
 // run surveys until ctx ends.
 func (t *trees) run(ctx context.Context) error {
 	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, map[zfs.GUID]int64{}
+	t.walked, t.listed = map[zfs.GUID]walk{}, map[string]listing{}
 	for ticker := time.Tick(surveyEvery / 2); ; {
 		select {
 		case <-ctx.Done():
@@ -64,7 +70,7 @@ func (t *trees) run(ctx context.Context) error {
 				continue
 			}
 			if err := t.visit(ctx, as, all); err != nil && ctx.Err() == nil {
-				t.cfg.Logger.Warn("the datasets of a group could not be listed", "share", as.GetShareName(), "err", err)
+				t.cfg.Logger.Warn("the datasets of a group could not be listed or prepared", "share", as.GetShareName(), "err", err)
 			}
 		}
 		_ = wait(ctx, max(coalesce, time.Since(begun)))
@@ -75,11 +81,14 @@ func (t *trees) run(ctx context.Context) error {
 func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
 	id := group.GetReplicaId()
 	worker, report := t.workers.worker(id), t.workers.report(id)
-	if worker == nil || !report.GetWritable() && report.GetDemoteAck() == nil {
+	if group.GetRole() == tarnv1.Role_ROLE_SECONDARY {
+		return t.furnish(ctx, group, all)
+	}
+	if worker == nil || group.GetGroupReverting() || !report.GetWritable() && report.GetDemoteAck() == nil {
 		return nil
 	}
 	in := t.input(cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree())
-	state := []string{fmt.Sprintf("%p %d %s", worker, report.GetObservedEpoch(), report.GetDemoteAck().GetOpId())}
+	state := []string{fmt.Sprintf("%p %d %s %s", worker, report.GetObservedEpoch(), report.GetDemoteAck().GetOpId(), group.GetPreparingOpId())}
 	for _, as := range all {
 		if as.GetGroupId() == group.GetGroupId() && as.GetMemberName() != "" && as.GetPool() == group.GetPool() {
 			in.Members[as.GetReplicaId()] = tree.Member{Assignment: as, Lost: t.isLost(as.GetReplicaId())}
@@ -94,9 +103,11 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if since := arrival(group); since.GetEpoch() > 1 {
 		in.Predates = t.createdBefore(ctx, since.GetAt().GetSeconds())
 	}
+	var excluded []zfs.Dataset
+	in.Excluded, in.HasFiles = func(d zfs.Dataset) { excluded = append(excluded, d) }, t.hasFiles(ctx, in.Base)
 	survey, unseen, err := t.survey(ctx, in)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
-		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch())
+		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch(), group.GetPreparingOpId())
 	}
 	t.last[id] = lastSurvey{now, begun.Add(min(max(surveyEvery, surveyShare*time.Since(begun)), surveyLatest))}
 	if err != nil {
@@ -104,8 +115,9 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	}
 	t.follow(in, survey, unseen)
 	survey.OpId = report.GetDemoteAck().GetOpId()
-	worker.SeeTree(survey, report.GetObservedEpoch())
-	return nil
+	t.addProperties(ctx, in.Root, survey)
+	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
+	return t.deferMounts(ctx, group, excluded)
 }
 
 // arrival returns the entry of the lineage since which a replica has been the owner.
@@ -226,7 +238,7 @@ func (t *trees) volumes(ctx context.Context, in tree.Input) (all []tree.Volume, 
 // foreseeTree previews the adoption of a tree, or of the root of its copy.
 func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	root, err := e.storage.Dataset(ctx, q.GetDataset())
-	container := q.GetTree().GetContainer() || !q.GetSecondary() && err == nil && tree.IsContainer(root)
+	container := q.GetTree().GetContainer() || !q.GetSecondary() && err == nil && replicate.IsContainer(root)
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
 	if !container {
 		found, err = e.foreseeDataset(ctx, q)
@@ -239,7 +251,26 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 		return found, err
 	}
 	if found.Tree = new(tarnv1.TreeSurvey); found.GetObstacle() == "" {
-		found.Tree, _, err = e.trees.survey(ctx, e.trees.input(root.Name, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container}))
+		in := e.trees.input(root.Name, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
+		in.HasFiles = (&trees{storage: e.storage, walked: map[zfs.GUID]walk{}}).hasFiles(ctx, in.Base)
+		found.Tree, _, err = e.trees.survey(ctx, in)
 	}
 	return found, err
+}
+
+// awaitGroup implements replicate.Config.AwaitGroup. The programs that are bound to a group stop first. A container
+// has no mount that its members would keep busy, so it waits for them here.
+func (w *workers) awaitGroup(as *tarnv1.Assignment) error {
+	if root := w.worker(as.GetGroupReplicaId()); root != nil && root.Bound() {
+		return fmt.Errorf("%w: it waits until the units that are bound to the group have stopped", home.ErrWaits)
+	}
+	if as.GetContainer() == "" {
+		return nil
+	}
+	for _, m := range w.assignments() {
+		if m.GetGroupReplicaId() == as.GetReplicaId() && m.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.report(m.GetReplicaId()).GetMountpoint() != "" {
+			return fmt.Errorf("%w: it waits until %s is unmounted", home.ErrWaits, m.GetDataset())
+		}
+	}
+	return nil
 }

@@ -56,11 +56,14 @@ func (s *state) representative(share *tarnv1.Share) *tarnv1.Replica {
 // ShareStatus returns the status that ExpandShare would set, without cloning the share. It is the
 // status of the representative replica or, if that is available, the status of a resize or revert.
 func (s *state) ShareStatus(share *tarnv1.Share) tarnv1.Status {
-	return shownStatus(share, s.representative(share))
+	return s.shownStatus(share, s.representative(share))
 }
 
-func shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
+func (s *state) shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
 	st := ShownStatus(r)
+	if st == tarnv1.Status_STATUS_AVAILABLE && share.GetTree() != nil && s.GroupReverts(share) {
+		return tarnv1.Status_STATUS_REVERTING
+	}
 	if st == tarnv1.Status_STATUS_AVAILABLE && share.GetResizeStatus() != tarnv1.Status_STATUS_UNSPECIFIED {
 		return share.GetResizeStatus()
 	}
@@ -73,7 +76,7 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 	clearShareOutput(out)
 	out.Promotions = nil
 	r := s.representative(share)
-	out.Status, out.AvailabilityZone, out.Host = shownStatus(share, r), r.GetAvailabilityZone(), r.GetHost()
+	out.Status, out.AvailabilityZone, out.Host = s.shownStatus(share, r), r.GetAvailabilityZone(), r.GetHost()
 	out.Progress, out.ShareServerId = progressOf(r), r.GetShareServer().GetId()
 	states := 0
 	rules := tarnv1.AccessRulesStatus_ACCESS_RULES_STATUS_ACTIVE

@@ -87,12 +87,14 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 		return nil
 	case !KeepsInPlace(h):
 		return refuse(FailedPrecondition, "host_id", "the agent of host %s cannot keep a tree yet; upgrade it", h.GetName())
+	case Cloned(s) && h.GetCapabilities()[PastCapability] != "true":
+		return refuse(FailedPrecondition, "host_id", "the agent of host %s cannot clone a tree yet; upgrade it", h.GetName())
 	case s.GetInPlace() == s.GetTree().GetContainer() || root != asked.GetPool() && !isBelow(root, asked.GetPool()):
 		return refuse(InvalidArgument, "dataset", "the root of a tree must be in place on pool %q, or be a container there", asked.GetPool())
 	}
 	for r := range tx.s.ReplicasOnHost(h.GetId()) {
 		other, _ := tx.s.Share(r.GetShareId())
-		if name := TreeRoot(r); other.GetTree() != nil && (name == root || isBelow(name, root) || isBelow(root, name)) {
+		if name := TreeRoot(r); other.GetTree() != nil && Cloned(other) == Cloned(s) && (name == root || isBelow(name, root) || isBelow(root, name)) {
 			return refuse(FailedPrecondition, "dataset", "the tree %s overlaps %s of host %s, which is group %q", root, name, h.GetName(), other.GetName())
 		}
 	}

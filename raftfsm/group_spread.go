@@ -18,7 +18,8 @@ func (s *state) addressee(args proto.Message) (share *tarnv1.Share, replica *tar
 	case *raftv1.PromoteReplica, *raftv1.DeleteReplica, *raftv1.UnmanageReplica, *raftv1.ResyncReplica, *raftv1.SetReplicaKeep, *raftv1.SetReplicaOffsite:
 		replica, _ = s.Replica(c.(interface{ GetId() string }).GetId())
 		shareID = replica.GetShareId()
-	case *raftv1.DeleteShare, *raftv1.SoftDeleteShare, *raftv1.UnmanageShare, *raftv1.SetShareSpecs, *raftv1.ResizeShare, *raftv1.RevertShare:
+	case *raftv1.DeleteShare, *raftv1.SoftDeleteShare, *raftv1.UnmanageShare, *raftv1.SetShareSpecs, *raftv1.ResizeShare, *raftv1.RevertShare,
+		*raftv1.UpdateShare, *raftv1.ResetShareStatus:
 		shareID = c.(interface{ GetId() string }).GetId()
 	case *raftv1.BeginPromotion, *raftv1.CancelPromotion, *raftv1.Activate, *raftv1.AcknowledgeLoss:
 		shareID = c.(interface{ GetShareId() string }).GetShareId()
@@ -31,50 +32,12 @@ func (s *state) addressee(args proto.Message) (share *tarnv1.Share, replica *tar
 		shareID = c.GetReplica().GetShareId()
 	case *raftv1.CreateSnapshot:
 		shareID = c.GetSnapshot().GetShareId()
-	case *raftv1.DeleteSnapshot:
-		snap, _ := s.Snapshot(c.GetId())
+	case *raftv1.DeleteSnapshot, *raftv1.UnmanageSnapshot:
+		snap, _ := s.Snapshot(c.(interface{ GetId() string }).GetId())
 		shareID = snap.GetShareId()
 	}
 	share, _ = s.Share(shareID)
 	return share, replica
-}
-
-// checkGrouped refuses the commands that a group or a single member cannot take.
-func (tx *txn) checkGrouped(s *tarnv1.Share, args proto.Message) *Error {
-	group, _ := tx.s.Share(s.GetGroupId())
-	whole := func(command string) *Error {
-		if !IsMember(s) || group == nil {
-			return nil
-		}
-		return refuse(FailedPrecondition, "id", "share %q is a member of a group; that is done for all members at once: tarn %s", s.GetName(), fmt.Sprintf(command, group.GetId()))
-	}
-	switch c := args.(type) {
-	case *raftv1.PromoteReplica:
-		if !c.GetLastResort() {
-			return whole("group promote %s --to HOST")
-		}
-	case *raftv1.BeginPromotion, *raftv1.Activate, *raftv1.CancelPromotion:
-		return whole("replica cancel-promotion %s")
-	case *raftv1.CreateReplica:
-		return whole("replica create %s")
-	case *raftv1.SetShareSpecs:
-		return whole("share set %s")
-	case *raftv1.UnmanageShare:
-		if IsMember(s) && group != nil {
-			return refuse(FailedPrecondition, "id", "share %q is a member of a group; `zfs set tarn:exclude=on DATASET` takes it out", s.GetName())
-		}
-	case *raftv1.DeleteShare:
-		if !c.GetForce() {
-			return refuse(FailedPrecondition, "id", "share %q belongs to a group, whose datasets are destroyed with zfs destroy; `tarn share unmanage %s` ends the group", s.GetName(), s.GetGroupId())
-		}
-	case *raftv1.SoftDeleteShare, *raftv1.ResizeShare:
-		return refuse(FailedPrecondition, "id", "share %q belongs to a group, whose datasets and quotas are managed with zfs", s.GetName())
-	case *raftv1.RevertShare:
-		if !IsMember(s) || slices.ContainsFunc(tx.s.MembersOf(group), func(m *tarnv1.Share) bool { return isBelow(m.GetMemberName(), s.GetMemberName()) }) {
-			return refuse(FailedPrecondition, "id", "share %q has members of its group below it; copy its files back from .zfs/snapshot", s.GetName())
-		}
-	}
-	return nil
 }
 
 // spread repeats for the members a command that was applied to the share of their group. group and r are the
@@ -105,7 +68,7 @@ func (tx *txn) spreadToGroup(group *tarnv1.Share, members []*tarnv1.Share, args 
 	case *raftv1.CreateSnapshot:
 		snap, _ := tx.s.Snapshot(c.GetSnapshot().GetId())
 		if snap.GetFromHistory() || snap.GetManagedFrom() != "" {
-			return refuse(FailedPrecondition, "share_id", "the members of a group have no common past; make that snapshot of one member")
+			return tx.s.CheckMethod("CreateSnapshot at", "share_id", group)
 		}
 		if snap.GetGroupSize() == 0 {
 			next := proto.CloneOf(snap)
@@ -156,12 +119,39 @@ func (tx *txn) spreadTo(m, group *tarnv1.Share, r *tarnv1.Replica, args proto.Me
 			_, err = tx.deleteSnapshot(&raftv1.DeleteSnapshot{Id: snap.GetId(), Force: c.GetForce()})
 		}
 	case *raftv1.DeleteShare:
-		_, err = tx.deleteShare(&raftv1.DeleteShare{Id: m.GetId(), Force: true})
+		_, err = tx.deleteShare(&raftv1.DeleteShare{Id: m.GetId(), Force: c.GetForce()})
+	case *raftv1.RevertShare, *raftv1.ResetShareStatus, *raftv1.UpdateShare, *raftv1.UnmanageSnapshot:
+		if tx.s.minVersion >= Version9 {
+			return tx.spreadSince9(m, group, args)
+		}
 	case *raftv1.UnmanageShare:
 		_, err = tx.unmanageShare(&raftv1.UnmanageShare{Id: m.GetId()})
 	default:
 		if beside := tx.s.Beside(m, r); beside != nil {
 			return tx.spreadToReplica(beside, args)
+		}
+	}
+	return err
+}
+
+// spreadSince9 is spreadTo for the commands that reached only the group's share below Version9.
+func (tx *txn) spreadSince9(m, group *tarnv1.Share, args proto.Message) (err *Error) {
+	switch c := args.(type) {
+	case *raftv1.RevertShare:
+		return tx.revertMember(m, c)
+	case *raftv1.ResetShareStatus:
+		if isReverting(m) && c.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
+			_, err = tx.resetShareStatus(&raftv1.ResetShareStatus{Id: m.GetId(), Status: c.GetStatus()})
+		}
+	case *raftv1.UpdateShare:
+		if now, _ := tx.s.Share(group.GetId()); now.GetName() != group.GetName() {
+			next := changeShare(m)
+			next.Name = memberShareName(now, m.GetMemberName())
+			tx.saveShare(m, next)
+		}
+	case *raftv1.UnmanageSnapshot:
+		if snap, ok := tx.s.Snapshot(derivedID(c.GetId(), m.GetId())); ok {
+			_, err = tx.unmanageSnapshot(&raftv1.UnmanageSnapshot{Id: snap.GetId()})
 		}
 	}
 	return err

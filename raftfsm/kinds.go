@@ -31,7 +31,9 @@ var recordKinds = []recordKind{
 		sparse(by((*tarnv1.Share).GetId), (*tarnv1.Share).GetIsPublic),
 		sparse(by(addressPoolOf, (*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return r.GetServiceAddress() != nil }),
 		sparse(by((*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return len(r.GetFormerAddresses()) > 0 }),
-		sparse(by((*tarnv1.Share).GetGroupId, (*tarnv1.Share).GetMemberName, (*tarnv1.Share).GetId), IsMember)),
+		sparse(by((*tarnv1.Share).GetGroupId, (*tarnv1.Share).GetMemberName, (*tarnv1.Share).GetId), IsMember),
+		sparse(by((*tarnv1.Share).GetGroupId, (*tarnv1.Share).GetMemberName, (*tarnv1.Share).GetId),
+			func(r *tarnv1.Share) bool { return r.GetGroupId() != "" && isReverting(r) })),
 	kindOf(func(s *state) **table[tarnv1.Replica] { return &s.replicas }, (*loader).replica,
 		by((*tarnv1.Replica).GetId),
 		by((*tarnv1.Replica).GetShareId, (*tarnv1.Replica).GetId),
@@ -90,6 +92,7 @@ const (
 	shareByAddress  = 5
 	shareReleasing  = 6
 	shareByGroup    = 7
+	shareReverting  = 8
 
 	replicaByShare  = 1
 	replicaByHost   = 2

@@ -14,7 +14,7 @@ import (
 func (tx *txn) changeMirror(t *raftv1.ShareTransition) bool {
 	s, _ := tx.s.Share(t.GetId())
 	c := t.GetMirror()
-	if len(Members(s)) == 0 || s.GetMirror().GetRevision() != c.GetExpectedRevision() || Unsettled(s) {
+	if len(Bricks(s)) == 0 || s.GetMirror().GetRevision() != c.GetExpectedRevision() || Unsettled(s) {
 		return false
 	}
 	next := changeShare(s)
@@ -29,7 +29,7 @@ func (tx *txn) changeMirror(t *raftv1.ShareTransition) bool {
 		if !stepMembers(next, c) {
 			return false
 		}
-		tx.saveMembers(s, next)
+		tx.saveBricks(s, next)
 		tx.activateCompleted(s, next)
 		return true
 	}

@@ -210,8 +210,11 @@ func checkActivation(f *tarnv1.Fencing, head uint64) *Error {
 
 func (tx *txn) transferOwnership(s *tarnv1.Share, head uint64, notice *tarnv1.UserMessage) *tarnv1.Share {
 	next := changeShare(s)
+	f, own := next.GetFencing(), s.GetFencing().GetLoss()
+	if tx.s.minVersion >= Version9 {
+		f.Loss = tx.s.GroupLoss(s)
+	}
 	tx.recordLoss(next, notice)
-	f := next.GetFencing()
 	former, target := f.GetOwnerReplicaId(), f.GetTargetReplicaId()
 	f.OwnerReplicaId = target
 	clearProgress(f)
@@ -219,7 +222,7 @@ func (tx *txn) transferOwnership(s *tarnv1.Share, head uint64, notice *tarnv1.Us
 	tx.nextEpoch(f, head)
 	dropDecidedUnknown(f)
 	keep := tx.s.minVersion > baseVersion && s.GetExtraSpecs()[extraspec.FsidOnLossKey] == fsidKeep
-	if f.GetLoss() != nil && !NothingLost(f.GetLoss()) && !keep {
+	if own != nil && !NothingLost(own) && !keep {
 		f.FsidEpoch = f.GetEpoch()
 	}
 	// Every host applies the access rules again, because their effect depends on the replica's role.

@@ -23,6 +23,11 @@ func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
 	case promoting(group) && len(c.GetFound())+len(c.GetDeparted()) > 0:
 		return refuse(Aborted, "epoch", "a promotion of the group is running")
 	}
+	if len(c.GetContainers()) > 0 {
+		next := proto.CloneOf(group)
+		next.Tree.Containers = c.GetContainers()
+		group = tx.saveShare(group, next)
+	}
 	members := map[string]*tarnv1.Share{}
 	for _, m := range tx.s.MembersOf(group) {
 		members[m.GetId()] = m
@@ -68,6 +73,19 @@ func memberShareName(group *tarnv1.Share, member string) string {
 func (tx *txn) addMember(group *tarnv1.Share, d *tarnv1.TreeDataset) bool {
 	owner, _ := tx.owner(group)
 	host, _ := tx.s.Host(owner.GetHostId())
+	s := tx.newMember(group, d)
+	r := &tarnv1.Replica{Id: derivedID(s.GetId(), owner.GetId()), Pool: owner.GetPool(), ManagedFrom: TreeRoot(owner) + "/" + d.GetName(), Keep: owner.GetKeep()}
+	r.KeepsEarlier = owner.GetKeepsEarlier()
+	if d.GetName() == "" || tx.checkPlace(r, s, host) != nil {
+		return false
+	}
+	tx.storeNewShare(s, r, host)
+	tx.raiseAccess(s)
+	return true
+}
+
+// newMember returns the share for a dataset of a group.
+func (tx *txn) newMember(group *tarnv1.Share, d *tarnv1.TreeDataset) *tarnv1.Share {
 	s := &tarnv1.Share{
 		Id: derivedID(tx.s.index, group.GetId(), d.GetName()), ProjectId: group.GetProjectId(), UserId: group.GetUserId(), Name: memberShareName(group, d.GetName()),
 		ShareProto: group.GetShareProto(), ShareTypeId: group.GetShareTypeId(), ShareTypeName: group.GetShareTypeName(),
@@ -77,14 +95,7 @@ func (tx *txn) addMember(group *tarnv1.Share, d *tarnv1.TreeDataset) bool {
 		s.Path = d.GetPath()
 	}
 	followSpecs(s, group, d.GetEncrypted())
-	r := &tarnv1.Replica{Id: derivedID(s.GetId(), owner.GetId()), Pool: owner.GetPool(), ManagedFrom: TreeRoot(owner) + "/" + d.GetName(), Keep: owner.GetKeep()}
-	r.KeepsEarlier = owner.GetKeepsEarlier()
-	if d.GetName() == "" || tx.checkPlace(r, s, host) != nil {
-		return false
-	}
-	tx.storeNewShare(s, r, host)
-	tx.raiseAccess(s)
-	return true
+	return s
 }
 
 func isEncrypted(s *tarnv1.Share) bool { return extraspec.Encrypted(s.GetExtraSpecs()) }

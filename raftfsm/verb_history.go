@@ -26,7 +26,7 @@ func (tx *txn) setReplicaKeep(c *raftv1.SetReplicaKeep) (*tarnv1.Replica, *Error
 	}
 	s, _ := tx.s.Share(old.GetShareId())
 	if Mirrored(s) {
-		return nil, NotForMirror(s, "keep", "history")
+		return nil, tx.s.CheckMethod("SetReplicaKeep", "keep", s)
 	}
 	next := proto.CloneOf(old)
 	next.Keep = c.GetKeep()
@@ -88,8 +88,8 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 		return refuse(InvalidArgument, "from_share_id", "a share starts from one snapshot or from one state")
 	case !source.GetCreateShareFromSnapshotSupport():
 		return refuse(FailedPrecondition, "from_share_id", "the share has no create_share_from_snapshot_support; an operator can give it that: "+
-			"tarn share set %s --spec snapshot_support=true --spec create_share_from_snapshot_support=true", source.GetId())
-	case isReverting(source):
+			"tarn share set %s --spec snapshot_support=true --spec create_share_from_snapshot_support=true", cmp.Or(source.GetGroupId(), source.GetId()))
+	case isReverting(source) || tx.s.Paused(source):
 		return refuse(FailedPrecondition, "from_share_id", "share %s is being reverted; wait until it is available", source.GetId())
 	case s.GetSizeGib() < source.GetSizeGib():
 		return refuse(InvalidArgument, "size_gib", "is %d, must be at least the source's %d", s.GetSizeGib(), source.GetSizeGib())
@@ -103,7 +103,7 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 // or a state in the share's history.
 func (tx *txn) checkSnapshotSource(s *tarnv1.Share, asked *tarnv1.Snapshot) *Error {
 	if Mirrored(s) && asked.GetManagedFrom() != "" {
-		return NotForMirror(s, "share_id", "manage")
+		return tx.s.CheckMethod("ManageSnapshot", "share_id", s)
 	}
 	if !asked.GetFromHistory() {
 		return tx.checkManagedSnapshot(s, asked.GetManagedFrom())

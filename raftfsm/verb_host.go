@@ -35,6 +35,7 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	next.AdminState, next.DisabledReason = old.GetAdminState(), old.GetDisabledReason()
 	next.CreatedAt, next.UpdatedAt, next.Revision = old.GetCreatedAt(), old.GetUpdatedAt(), old.GetRevision()
 	next.Purges, next.DrainEndsAddresses, next.DrainTarget = old.GetPurges(), old.GetDrainEndsAddresses(), old.GetDrainTarget()
+	tx.renamePools(next)
 	tx.keepUsedPools(old, next)
 	return tx.saveHost(old, next), nil
 }
@@ -147,6 +148,31 @@ func (tx *txn) keepUsedPools(old, next *tarnv1.Host) {
 		gone := proto.CloneOf(p)
 		gone.Health, gone.FreeCapacityGib = poolMissing, 0
 		next.Pools = append(next.Pools, gone)
+	}
+}
+
+// renamePools moves the replicas of each pool that the host has under a new name now.
+func (tx *txn) renamePools(h *tarnv1.Host) {
+	for _, p := range h.GetPools() {
+		former := p.GetFormerName()
+		if _, still := poolOf(h, former); still || tx.s.minVersion < Version9 || !tx.poolUsed(h.GetId(), former) {
+			continue
+		}
+		for _, r := range slices.Collect(tx.s.ReplicasOnHost(h.GetId())) {
+			next := tx.changeReplica(r)
+			next.Pool, next.Host = p.GetName(), fullName(h, p.GetName())
+			if share, _ := tx.s.Share(r.GetShareId()); r.GetPool() != former || tx.s.Beside(share, next) != nil {
+				continue
+			}
+			for _, name := range []*string{&next.Dataset, &next.Container, &next.ManagedFrom, &next.WantedDataset} {
+				if *name != "" {
+					*name = p.GetName() + strings.TrimPrefix(*name, former)
+				}
+			}
+			tx.countReplica(r, -1)
+			tx.putReplica(next)
+			tx.countReplica(next, 1)
+		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package raftfsm
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -82,7 +81,10 @@ func (tx *txn) unmanageShare(c *raftv1.UnmanageShare) (*tarnv1.Share, *Error) {
 
 // checkUnmanageable applies Manila's preconditions for unmanaging a share.
 func (tx *txn) checkUnmanageable(s *tarnv1.Share) *Error {
-	if err := cmp.Or(NotForMirror(s, "id", "unmanage"), checkUnlocked(tx.s.LocksOfShare(s.GetId()))); err != nil {
+	if Mirrored(s) {
+		return tx.s.CheckMethod("UnmanageShare", "id", s)
+	}
+	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
 		return err
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 {
@@ -115,7 +117,7 @@ func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Err
 	f := s.GetFencing()
 	switch {
 	case Mirrored(s):
-		return nil, NotForMirror(s, "id", "unmanage")
+		return nil, tx.s.CheckMethod("UnmanageReplica", "id", s)
 	case f.GetOwnerReplicaId() == r.GetId():
 		return nil, refuse(FailedPrecondition, "id", "this is the active replica; unmanage the share, or promote another replica first")
 	case isFencing(s) && f.GetTargetReplicaId() == r.GetId():

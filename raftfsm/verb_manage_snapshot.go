@@ -72,7 +72,7 @@ func (tx *txn) unmanageSnapshot(c *raftv1.UnmanageSnapshot) (*tarnv1.Snapshot, *
 
 func (tx *txn) checkSnapshotUnmanageable(snap *tarnv1.Snapshot) *Error {
 	if s, _ := tx.s.Share(snap.GetShareId()); Mirrored(s) {
-		return NotForMirror(s, "id", "unmanage")
+		return tx.s.CheckMethod("UnmanageSnapshot", "id", s)
 	}
 	if n := tx.s.countReplicas(snap.GetShareId()); n > 1 {
 		return refuse(FailedPrecondition, "id", "the snapshot's share has replicas, %d in all; its snapshots can be deleted, not unmanaged", n)

@@ -47,17 +47,9 @@ func InSlots(s *tarnv1.Share, states ...tarnv1.SlotState) (ids []string) {
 	return ids
 }
 
-// Members returns the ids of the replicas that have a slot.
-func Members(s *tarnv1.Share) []string {
+// Bricks returns the ids of the replicas that have a slot.
+func Bricks(s *tarnv1.Share) []string {
 	return InSlots(s, SlotMarking, SlotFilling, SlotComplete, SlotLeaving)
-}
-
-// NotForMirror returns the refusal of a feature that writable shares lack; nil for other shares.
-func NotForMirror(s *tarnv1.Share, field, feature string) *Error {
-	if !Mirrored(s) {
-		return nil
-	}
-	return refuse(FailedPrecondition, field, "%s is not available for writable shares; it needs replication_type readable or dr", feature)
 }
 
 // startMirror validates a new writable share, and gives the first slot to its replica.
@@ -72,17 +64,17 @@ func (tx *txn) startMirror(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	case !writable(s):
 		return refuse(InvalidArgument, "mirror", "needs replication_type writable")
 	case r.GetManagedFrom() != "":
-		return NotForMirror(s, "share_type", "manage")
+		return tx.s.CheckMethod("ManageShare", "share_type", s)
 	case s.GetOrigin() != nil:
-		return NotForMirror(s, "from_share_id", "history")
+		return tx.s.CheckMethod("CreateShare from_share_id", "from_share_id", s)
 	}
 	s.Mirror = &tarnv1.Mirror{Quorum: 1, Revision: 1, Slots: []*tarnv1.MirrorSlot{{ReplicaId: r.GetId(), State: SlotComplete}, {}, {}}}
 	return nil
 }
 
-// saveMembers stores next, whose slots, quorum or owner differ from those of old, under a new epoch.
+// saveBricks stores next, whose slots, quorum or owner differ from those of old, under a new epoch.
 // Hosts record the epoch, so that a state that was restored from a backup cannot revive old members.
-func (tx *txn) saveMembers(old, next *tarnv1.Share) {
+func (tx *txn) saveBricks(old, next *tarnv1.Share) {
 	m := next.GetMirror()
 	m.Revision++
 	m.OwnerLeaving = m.GetOwnerLeaving() || SlotOf(next, next.GetFencing().GetOwnerReplicaId()).GetState() != SlotComplete
@@ -99,13 +91,13 @@ func (s *state) CheckJoin(share *tarnv1.Share, replaces string) *Error {
 		return refuse(FailedPrecondition, "share_id", "replicas of the share are being deleted; wait until they are gone")
 	case Unsettled(share):
 		return refuseUnsettled("share_id")
-	case replaces == "" && len(Members(share)) > 1:
+	case replaces == "" && len(Bricks(share)) > 1:
 		return refuse(FailedPrecondition, "share_id", "a writable share has one replica or three, never a fourth; to move one: tarn replica create %s --replaces REPLICA", share.GetId())
 	case replaces == "":
 		return nil
 	case slot == nil:
 		return refuse(FailedPrecondition, "replaces", "replica %s is no member of the share", replaces)
-	case len(Members(share)) == 1:
+	case len(Bricks(share)) == 1:
 		return refuse(FailedPrecondition, "replaces", "the share has a single replica; add replicas, and then delete that one")
 	case slot.GetState() == SlotComplete && len(complete) < MirrorSlots:
 		return refuse(FailedPrecondition, "replaces", "a new replica is still being filled from it; wait until that one is active")
@@ -181,7 +173,7 @@ func (tx *txn) joinMirror(s *tarnv1.Share, c *raftv1.CreateReplica) (*tarnv1.Rep
 			return nil, err
 		}
 	}
-	tx.saveMembers(s, next)
+	tx.saveBricks(s, next)
 	r, _ := tx.s.Replica(c.GetReplica().GetId())
 	return r, nil
 }
@@ -211,13 +203,13 @@ func (tx *txn) fillSlot(next *tarnv1.Share, asked *tarnv1.Replica, companion boo
 func (tx *txn) checkBrick(s *tarnv1.Share, asked *tarnv1.Replica, h *tarnv1.Host, p *tarnv1.Pool) *Error {
 	switch {
 	case asked.GetManagedFrom() != "" || unknownOf(s, asked.GetId()) != nil:
-		return NotForMirror(s, "from_dataset", "manage")
+		return tx.s.CheckMethod("CreateReplica from_dataset", "from_dataset", s)
 	case asked.GetKeep() != "":
-		return NotForMirror(s, "keep", "history")
+		return tx.s.CheckMethod("SetReplicaKeep", "keep", s)
 	case !slices.Contains(p.GetReplicationTypes(), tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE):
 		return refuse(FailedPrecondition, "pool", "pool %s does not offer writable replication; place elsewhere", fullName(h, p.GetName()))
 	}
-	for _, id := range Members(s) {
+	for _, id := range Bricks(s) {
 		if r, _ := tx.s.Replica(id); r.GetHostId() == h.GetId() || tx.s.domainOf(r) != p.GetReplicationDomain() {
 			return refuse(FailedPrecondition, "pool", "the replicas of a writable share need three hosts in one replication domain; place elsewhere")
 		}

@@ -35,7 +35,7 @@ func (tx *txn) leaveMirror(s *tarnv1.Share, r *tarnv1.Replica, force bool) (*tar
 		next := withOnly(s, stays)
 		next.Fencing.Epoch = highestEpoch(next.GetFencing())
 		settle(next.GetFencing()) // after a restore, the operator has now chosen the members
-		tx.saveMembers(s, next)
+		tx.saveBricks(s, next)
 		tx.keep(stays)
 	}
 	for _, id := range going {
@@ -58,7 +58,7 @@ func (tx *txn) keep(r *tarnv1.Replica) {
 
 // othersThan returns the ids of a writable share's members, except r.
 func othersThan(s *tarnv1.Share, r *tarnv1.Replica) []string {
-	return slices.DeleteFunc(Members(s), func(id string) bool { return id == r.GetId() })
+	return slices.DeleteFunc(Bricks(s), func(id string) bool { return id == r.GetId() })
 }
 
 // withOnly returns a clone of s in which all replicas but stays leave their slots. A brick that has
@@ -73,7 +73,7 @@ func withOnly(s *tarnv1.Share, stays *tarnv1.Replica) *tarnv1.Share {
 			slot.State = SlotLeaving
 		}
 	}
-	if len(Members(next)) == 1 {
+	if len(Bricks(next)) == 1 {
 		next.Mirror.Quorum = 1
 	}
 	return next
@@ -125,5 +125,5 @@ func (tx *txn) endMirror(s *tarnv1.Share) {
 
 // mirrorNeeds reports whether a writable share cannot do without the record of a replica yet.
 func mirrorNeeds(s *tarnv1.Share, replicaID string) bool {
-	return SlotOf(s, replicaID) != nil || len(Members(s)) > 0 && s.GetFencing().GetOwnerReplicaId() == replicaID
+	return SlotOf(s, replicaID) != nil || len(Bricks(s)) > 0 && s.GetFencing().GetOwnerReplicaId() == replicaID
 }

@@ -192,7 +192,7 @@ func (tx *txn) deleteReplica(c *raftv1.DeleteReplica) (*tarnv1.Replica, *Error) 
 		return nil, stale("replica", c.GetId(), r.GetRevision(), want)
 	}
 	s, _ := tx.s.Share(r.GetShareId())
-	if len(Members(s)) > 0 {
+	if len(Bricks(s)) > 0 {
 		return tx.leaveMirror(s, r, c.GetForce())
 	}
 	if err := tx.checkReplicaDeletable(s, r, c.GetForce()); err != nil {

@@ -1,6 +1,8 @@
 package raftfsm
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/internal/extraspec"
@@ -40,6 +42,9 @@ func (tx *txn) beginRevert(s *tarnv1.Share, guid uint64, takenAt *timestamppb.Ti
 	tx.nextEpoch(f, guid)
 	entry := f.GetLineage()[len(f.GetLineage())-1]
 	entry.Reverted, entry.BaseTakenAt = true, takenAt
+	if tx.s.minVersion >= Version9 {
+		f.FormerFsidEpoch = f.GetFsidEpoch()
+	}
 	if s.GetExtraSpecs()[extraspec.FsidOnLossKey] != fsidKeep {
 		f.FsidEpoch = f.GetEpoch()
 	}
@@ -71,9 +76,9 @@ func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 	st := tx.s.ShareStatus(s)
 	switch {
 	case Mirrored(s):
-		return NotForMirror(s, "id", "revert")
+		return tx.s.CheckMethod("RevertShare", "id", s)
 	case !s.GetRevertToSnapshotSupport():
-		return refuse(FailedPrecondition, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", extraspec.RevertKey, s.GetId(), extraspec.RevertKey)
+		return refuse(FailedPrecondition, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", extraspec.RevertKey, cmp.Or(s.GetGroupId(), s.GetId()), extraspec.RevertKey)
 	case s.GetIsSoftDeleted():
 		return checkNotDeleted("id", s)
 	case isFencing(s) || preparedPromotion(s) != nil:
@@ -125,11 +130,15 @@ func isNewer(a, b *tarnv1.Snapshot) bool {
 	return a.GetId() > b.GetId()
 }
 
-// finishRevert completes a revert, after which the share is served again.
+// finishRevert completes or cancels a revert, after which the share is served again.
 func (tx *txn) finishRevert(t *raftv1.ShareTransition) bool {
 	s, ok := tx.s.Share(t.GetId())
 	if !ok || !isReverting(s) || isFencing(s) || s.GetFencing().GetEpoch() != t.GetRevertedEpoch() {
 		return false
+	}
+	if t.GetCancelRevert() {
+		tx.cancelRevert(s)
+		return true
 	}
 	next := changeShare(s)
 	next.ResizeStatus = tarnv1.Status_STATUS_AVAILABLE

@@ -55,7 +55,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 		return nil, err
 	}
 	tx.storeNewShare(share, replica, host)
-	return share, nil
+	return share, tx.cloneMembers(share, replica, c.GetMemberOrigins())
 }
 
 func (tx *txn) checkNewShare(s *tarnv1.Share, r *tarnv1.Replica) *Error {
@@ -269,6 +269,9 @@ func (tx *txn) saveShare(old, next *tarnv1.Share) *tarnv1.Share {
 	next.UpdatedAt = tx.now
 	tx.markRootChange(old, next)
 	tx.recordPromotion(next)
+	if next.GetGroupId() != "" && isReverting(old) != isReverting(next) && tx.s.minVersion >= Version9 {
+		tx.touchPaused(next)
+	}
 	tx.putShare(next)
 	return next
 }
@@ -303,7 +306,7 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 		return err
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.deletesSecondaries(s) && !(force && Mirrored(s)) {
-		if len(Members(s)) > 1 {
+		if len(Bricks(s)) > 1 {
 			return refuse(FailedPrecondition, "id", "share has %d replicas; delete one first, and a second one goes with it", n)
 		}
 		return refuse(FailedPrecondition, "id", "share has %d replicas; delete all but the active one first", n)

@@ -1,6 +1,8 @@
 package raftfsm
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -132,11 +134,12 @@ func (tx *txn) apply(cmd *raftv1.Command) (proto.Message, *Error) {
 	if share.GetGroupId() == "" {
 		return v.apply(tx, args)
 	}
-	if err := tx.checkGrouped(share, args); err != nil {
+	method := methodOf(share, args)
+	if err := cmp.Or(tx.s.CheckMethod(method, "id", share), tx.checkTreeRevert(share, method)); err != nil {
 		return nil, err
 	}
 	record, err := v.apply(tx, args)
-	if err == nil && share.GetTree() != nil {
+	if err == nil && tx.s.reachOf(method, share).members {
 		err = tx.spread(share, replica, args)
 	}
 	return record, err

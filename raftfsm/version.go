@@ -33,7 +33,8 @@ const (
 	// record of promotions, drains with a target, notifications, replicas in place, and share groups.
 	Version8 = 8
 	// Version9 adds off-site hosts, recovery from them, service addresses of groups, chat receivers, the grace
-	// period of retention policies, and the end of a leaving host's shares. A group's snapshot
+	// period of retention policies, the end of a leaving host's shares, renamed pools, cancelled reverts, and the
+	// reverts, clones, containers and worst loss of groups. A group's snapshot
 	// no longer waits for a member that has left, and a writable share keeps its replicas until a replacement runs.
 	Version9 = 9
 	// CommandVersion is the newest version of Command that this build understands.
@@ -55,7 +56,9 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if share := cmd.GetCreateShare().GetShare(); usesOffsite(cmd) || share.GetTree() != nil && WantsAddress(share) ||
+	if share := cmd.GetCreateShare().GetShare(); usesOffsite(cmd) || share.GetTree() != nil && (WantsAddress(share) || Cloned(share)) ||
+		len(cmd.GetRevertShare().GetMembers())+len(cmd.GetChangeGroup().GetContainers()) > 0 ||
+		slices.ContainsFunc(cmd.GetTransitions().GetShares(), (*raftv1.ShareTransition).GetCancelRevert) ||
 		cmd.GetAddReceiver().GetReceiver().GetKind() == tarnv1.ReceiverKind_RECEIVER_KIND_CHAT {
 		return Version9
 	}

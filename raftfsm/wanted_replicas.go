@@ -41,7 +41,7 @@ func (s *state) deletesSecondaries(share *tarnv1.Share) bool {
 // companion if it brings one; nil for none.
 func (v *View) CheckReplicaQuota(s *tarnv1.Share) error {
 	more := int64(1)
-	if len(Members(s)) == 1 {
+	if len(Bricks(s)) == 1 {
 		more = 2
 	}
 	if err := begin(v.state).checkQuota(s, replicaUse(s, more)); err != nil {

@@ -74,7 +74,7 @@ var arrows = map[string][]string{
 	"agent/pools":                 {"agent/home", "agent/place", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/place", "agent/units", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/catalog", "agent/naming", "agent/stream", "zfs"},
-	"agent/catalog":               {"zfs"},
+	"agent/catalog":               {"agent/naming", "zfs"},
 	"agent/properties":            {"zfs"},
 	"agent/naming":                {"zfs"},
 	"agent/replicate":             {"agent/cadence", "agent/catalog", "agent/home", "agent/naming", "agent/place", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},

@@ -238,19 +238,19 @@ func datasetsOf(records []record) ([]Dataset, error) {
 	return list, nil
 }
 
-// parseVersions reads zfs list -Hp -o name,guid,createtxg,creation,userrefs.
+// parseVersions reads zfs list -Hp -o name,guid,createtxg,creation,userrefs, and PropOwner if that was asked for.
 func parseVersions(out string) ([]Version, error) {
 	var list []Version
 	for line := range strings.Lines(out) {
 		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
-		if len(f) != 5 {
-			return nil, fmt.Errorf("line %.200q has %d fields, want 5", line, len(f))
+		if len(f) < 5 {
+			return nil, fmt.Errorf("line %.200q has %d fields, want 5 or more", line, len(f))
 		}
 		v, ok := splitVersion(f[0])
 		if !ok {
 			continue
 		}
-		if err := v.fill([]string{"guid", "createtxg", "creation", "userrefs"}, f[1:]); err != nil {
+		if err := v.fill([]string{"guid", "createtxg", "creation", "userrefs", PropOwner}[:min(len(f), 6)-1], f[1:]); err != nil {
 			return nil, fmt.Errorf("%s: %w", f[0], err)
 		}
 		list = append(list, v)
@@ -302,6 +302,8 @@ func (v *Version) fill(properties, values []string) (err error) {
 		case "userrefs":
 			n, err = parseNumber(values[i])
 			v.UserRefs = int(n)
+		case PropOwner:
+			v.Owner = strings.TrimPrefix(values[i], "-")
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", p, err)

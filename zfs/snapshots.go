@@ -11,6 +11,7 @@ import (
 const (
 	argumentLimit = 96 << 10  // of one argument; the kernel's is 128 KiB
 	commandLimit  = 512 << 10 // of all arguments together; the kernel's is 2 MiB
+	snapshotLimit = 960 << 10 // of a command that cannot be split; the root helper takes 1 MiB
 )
 
 // Snapshot takes all the named snapshots atomically.
@@ -33,7 +34,7 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
 		return nil
 	case len(names) > 1 && !h.build.multiSnapshot:
 		return &Error{Op: "snapshot", Object: names[0], Class: ErrUnsupported, Text: "this version takes one snapshot at a time"}
-	case total > commandLimit:
+	case total > snapshotLimit:
 		return &Error{Op: "snapshot", Object: names[0], Class: ErrInvalid, Text: fmt.Sprintf("%d names are too long for one command", len(names))}
 	}
 	_, err = h.run(ctx, "snapshot", names[0], append([]string{"snapshot"}, names...)...)

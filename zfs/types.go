@@ -122,7 +122,13 @@ type Version struct {
 	CreateTXG uint64
 	Creation  time.Time // by the clock of the host that took it; for display
 	UserRefs  int       // holds on it; 0 for bookmarks
+	// Owner is the value of PropOwner that a snapshot inherits. ZFS reads it together with the GUID, so it tells whose
+	// snapshot this is even if the dataset is renamed meanwhile. It is "" without one, and with other engines than ZFS.
+	Owner string
 }
+
+// PropOwner is the user property that Version.Owner reports.
+const PropOwner = "tarn:replica"
 
 // FullName returns dataset@name or dataset#name.
 func (v Version) FullName() string {

@@ -128,7 +128,7 @@ func (h *Host) listVersions(ctx context.Context, depth []string, roots ...string
 func (h *Host) readVersions(ctx context.Context, depth, roots []string) (list []Version, err error) {
 	if h.build.listExact {
 		args := append([]string{"list", "-Hp"}, depth...)
-		args = append(args, "-t", "snapshot,bookmark", "-o", "name,guid,createtxg,creation,userrefs")
+		args = append(args, "-t", "snapshot,bookmark", "-o", "name,guid,createtxg,creation,userrefs,"+PropOwner)
 		out, err := h.run(ctx, "list", roots[0], append(args, roots...)...)
 		if err != nil {
 			return nil, err
@@ -139,7 +139,7 @@ func (h *Host) readVersions(ctx context.Context, depth, roots []string) (list []
 		return list, nil
 	}
 	args := append([]string{"get", "-Hp"}, depth...)
-	args = append(args, "-o", "name,property,value,source", "guid,createtxg,creation,userrefs")
+	args = append(args, "-o", "name,property,value,source", "guid,createtxg,creation,userrefs,"+PropOwner)
 	out, err := h.run(ctx, "get", roots[0], append(args, roots...)...)
 	if err != nil {
 		return nil, err

@@ -210,7 +210,9 @@ func (c *Cadence) list(ctx context.Context, entries []*entry) error {
 func (c *Cadence) recordVersions(e *entry, asked catalog.Moment, versions zfs.History) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e.Catalog.Put(asked, versions)
+	if !e.Catalog.Put(asked, versions) {
+		return // its worker learns of the rename in the next round
+	}
 	e.listedAt = time.Now()
 	for _, v := range versions {
 		if epoch, seq := naming.Position(v.Name, e.Share); epoch == e.Epoch {

@@ -135,8 +135,9 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 func (c *Cadence) addHead(e *entry, asked catalog.Moment, v zfs.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e.Catalog.Add(asked, v)
-	e.seen.Head, e.seen.AsOf = v, time.Time{}
+	if e.Catalog.Add(asked, v) {
+		e.seen.Head, e.seen.AsOf = v, time.Time{}
+	}
 }
 
 // recordResult records the outcome of an attempt to take a snapshot. The caller holds Cadence.mu.

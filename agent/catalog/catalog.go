@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -32,6 +33,9 @@ type Lister interface {
 // Catalog caches the snapshots and bookmarks of one dataset. The zero value is empty. Safe for
 // concurrent use.
 type Catalog struct {
+	// Replica, if set, makes the catalog ignore the snapshots of other replicas. It must not change.
+	Replica string
+
 	mu       sync.Mutex
 	versions zfs.History
 	listed   Moment     // when the listing in versions was requested
@@ -59,33 +63,44 @@ func (c *Catalog) Read(ctx context.Context, storage Lister, dataset string) (zfs
 	if err != nil {
 		return nil, fmt.Errorf("list versions: %w", err)
 	}
-	c.Put(asked, list)
+	if !c.Put(asked, list) {
+		return nil, fmt.Errorf("another dataset has the name %s now: %w", dataset, zfs.ErrNotExist)
+	}
 	return c.Versions(), nil
 }
 
 // Put replaces the listing, unless the stored one was asked for later. Snapshots that were added
-// with a later moment stay.
-func (c *Catalog) Put(asked Moment, list zfs.History) {
+// with a later moment stay. It returns false for a listing of another replica.
+func (c *Catalog) Put(asked Moment, list zfs.History) (own bool) {
+	if c.Replica != "" && naming.OthersAmong(list, c.Replica) {
+		return false
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if asked <= c.listed {
-		return
+		return true
 	}
 	c.versions, c.listed = list, asked
 	c.added = slices.DeleteFunc(c.added, func(a addition) bool { return a.asked < asked })
 	for _, a := range c.added {
 		c.extend(a.Version)
 	}
+	return true
 }
 
-// Add records one new snapshot, unless the stored listing was asked for later.
-func (c *Catalog) Add(asked Moment, v zfs.Version) {
+// Add records one new snapshot, unless the stored listing was asked for later. It returns false for a
+// snapshot of another replica.
+func (c *Catalog) Add(asked Moment, v zfs.Version) (own bool) {
+	if c.Replica != "" && naming.OthersAmong([]zfs.Version{v}, c.Replica) {
+		return false
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if asked > c.listed {
 		c.added = append(c.added, addition{asked, v})
 		c.extend(v)
 	}
+	return true
 }
 
 func (c *Catalog) extend(v zfs.Version) {

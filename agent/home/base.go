@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path"
 
+	"tarn/agent/place"
 	"tarn/zfs"
 )
 
@@ -40,6 +41,13 @@ func (h belowBase) Replay(ctx context.Context) error {
 }
 
 func (h belowBase) PutAside(ctx context.Context, to string) error { return h.rename(ctx, h.name(), to) }
+
+func (h belowBase) CarryProperties(ctx context.Context, aside string) error {
+	if h.Places == nil {
+		return nil
+	}
+	return h.Places.Do(ctx, place.Carry, place.Place{Replica: h.Replica, Dataset: aside})
+}
 
 func (h belowBase) rename(ctx context.Context, from, to string) error {
 	if h.BeforeRename != nil {

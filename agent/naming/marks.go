@@ -1,10 +1,12 @@
 package naming
 
+import "tarn/zfs"
+
 // Marks are the ZFS user properties that identify a dataset as tarn's. Only local values count; values
 // that were received or inherited describe another dataset.
 const (
 	MarkShare   = "tarn:share"
-	MarkReplica = "tarn:replica"
+	MarkReplica = zfs.PropOwner
 	MarkRole    = "tarn:role"
 	MarkEpoch   = "tarn:epoch"
 	// MarkOp is the promotion that fenced the dataset, or the rebase that is under way.
@@ -25,6 +27,11 @@ const (
 	// MarkReceived holds the periods in which the dataset followed another replica, as the text of
 	// retention.Periods.
 	MarkReceived = "tarn:received"
+	// MarkFormer is the name that a divergent copy had, and MarkReason why it was put aside.
+	MarkFormer = "tarn:former"
+	MarkReason = "tarn:reason"
+	// MarkQuotas holds the quota and the refquota that a dataset had before they were lifted to put it aside.
+	MarkQuotas = "tarn:quotas"
 	// MarkPlace is the agent's base, on a dataset in place. Several agents may share a pool.
 	MarkPlace = "tarn:place"
 	// MarkTree is the id of the share group, on a dataset in place.
@@ -37,6 +44,15 @@ const Exclude = "tarn:exclude"
 
 // MarkFenced is on a dataset that was fenced with its group before it could become a member.
 const MarkFenced = "tarn:fenced"
+
+// ExcludeFiles, as a container's own value of Exclude, says that its files need no copy.
+const ExcludeFiles = "files"
+
+// MarkContainer is on a placeholder: an empty parent that tarn has created.
+const MarkContainer = "tarn:container"
+
+// MarkDeferred is on an excluded dataset whose canmount=on tarn has replaced, to mount it after the member above it.
+const MarkDeferred = "tarn:deferred"
 
 // Marks of an adopted dataset.
 const (

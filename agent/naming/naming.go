@@ -7,6 +7,7 @@ package naming
 import (
 	"fmt"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -134,4 +135,12 @@ func Children[D any](there map[string]D) map[string]string {
 		}
 	}
 	return children
+}
+
+// OthersAmong reports whether a listing has snapshots of another dataset than the replica's, because a rename gave
+// its name to that one.
+func OthersAmong(versions []zfs.Version, replica string) bool {
+	return slices.ContainsFunc(versions, func(v zfs.Version) bool {
+		return v.Owner != "" && strings.TrimPrefix(v.Owner, ReleasedPrefix) != replica
+	})
 }

@@ -120,7 +120,7 @@ func (s *Store) mount(ctx context.Context, r Record) error {
 func (s *Store) mountAutomatic(ctx context.Context, r Record, below []zfs.Dataset) (err error) {
 	members := s.byDataset()
 	for i, d := range below {
-		if d.CanMount != "on" {
+		if d.CanMount != "on" && !isDeferred(d) {
 			continue
 		}
 		delete(members, d.Name)

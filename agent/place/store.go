@@ -12,6 +12,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -29,6 +30,8 @@ type Place struct {
 	Tree string `json:"tree,omitempty"`
 	// Nested means that the path may lie in another dataset of the tree, so that it is not sealed.
 	Nested bool `json:"nested,omitempty"`
+	// Properties is the argument of Furnish, in the form of a URL's query.
+	Properties string `json:"-"`
 }
 
 // Record is a place that was granted.
@@ -47,6 +50,9 @@ type Engine interface {
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 	Get(ctx context.Context, name string, props ...string) (map[string]zfs.Property, error)
 	Create(ctx context.Context, name string, props map[string]string, parents bool) error
+	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
+	Set(ctx context.Context, name string, props map[string]string) error
+	Inherit(ctx context.Context, name, prop string) error
 	Destroy(ctx context.Context, name string) error
 	Rename(ctx context.Context, from, to string) error
 	Mount(ctx context.Context, name string) error
@@ -204,6 +210,12 @@ func (s *Store) Release(ctx context.Context, replica string) error {
 		return nil
 	}
 	s.reseal(earlier, Record{})
+	if earlier.Tree != "" && earlier.Dataset != "" {
+		below, _ := s.cfg.Engine.Datasets(ctx, earlier.Dataset) // it may have been destroyed
+		if err := EndDeferrals(ctx, s.cfg.Engine, below); err != nil && !errors.Is(err, zfs.ErrBusy) {
+			return err
+		}
+	}
 	defer s.dropParents(ctx, earlier)
 	return s.replace(replica, nil)
 }
@@ -272,13 +284,49 @@ func Allow(dir, dataset, mountpoint string, tree bool) error {
 	return save(file, all)
 }
 
-// Disallow takes back Allow for a tree.
-func Disallow(dir, dataset string) error {
+// Disallow takes back Allow.
+func Disallow(dir, dataset string, tree bool) error {
 	file := filepath.Join(dir, allowedFile)
 	all, err := load[string](file)
 	if err != nil {
 		return err
 	}
-	delete(all, dataset+"/")
+	if tree {
+		dataset += "/"
+	}
+	delete(all, dataset)
 	return save(file, all)
+}
+
+// RenamePool gives the datasets in root's records in dir the new name of their pool. Neither the helper nor the agent
+// may be running. others are further files whose keys are datasets.
+func RenamePool(dir, former, pool string, others ...string) error {
+	rename := func(name string) string {
+		if within(name, former) {
+			return pool + strings.TrimPrefix(name, former)
+		}
+		return name
+	}
+	records, err := load[Record](filepath.Join(dir, recordFile))
+	if err != nil {
+		return err
+	}
+	for id, r := range records {
+		r.Dataset = rename(r.Dataset)
+		records[id] = r
+	}
+	for _, name := range append(others, allowedFile) {
+		all, unread := load[json.RawMessage](filepath.Join(dir, name))
+		renamed := map[string]json.RawMessage{}
+		for dataset, value := range all {
+			renamed[rename(dataset)] = value
+		}
+		if err = errors.Join(err, unread); len(all) > 0 {
+			err = errors.Join(err, save(filepath.Join(dir, name), renamed))
+		}
+	}
+	if err != nil || len(records) == 0 {
+		return err
+	}
+	return save(filepath.Join(dir, recordFile), records)
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/naming"
 	"tarn/internal/display"
 	"tarn/zfs"
 )
@@ -35,6 +36,13 @@ const (
 	Move Op = "move"
 	// Reunite moves the children of a member's divergent copy, Place.Dataset, back below the member.
 	Reunite Op = "reunite"
+	// Carry moves the local properties that are not replicated from a divergent copy, Place.Dataset, to the dataset
+	// that has replaced it. That need not be in place.
+	Carry Op = "carry"
+	// Furnish gives the placeholder Place.Dataset the mountpoint Place.Path and Place.Properties.
+	Furnish Op = "furnish"
+	// Defer keeps ZFS from mounting Place.Dataset, which is excluded, before the member that it lies in.
+	Defer Op = "defer"
 )
 
 // Do performs a task for the claimed replica of p.
@@ -45,6 +53,12 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.checkTree(p)
 	case op == AwaitMounts:
 		return s.awaitMounts(ctx, p)
+	case op == Carry:
+		return s.carry(ctx, p.Replica, p.Dataset)
+	case op == Furnish:
+		return s.furnish(ctx, p)
+	case op == Defer:
+		return s.deferMount(ctx, p)
 	case r.Tree == "" || r.Dataset == "":
 		return refusef("replica %s has not claimed a dataset of a tree", p.Replica)
 	}
@@ -106,10 +120,11 @@ func handed(allowed map[string]string, dataset string) string {
 	return ""
 }
 
-// Handed reports whether root has allowed, in the record in dir, a tree that contains the dataset.
-func Handed(dir, dataset string) bool {
+// Handed reports whether root has allowed, in the record in dir, a tree that contains the dataset. Without tree it
+// reports whether root has allowed the dataset alone.
+func Handed(dir, dataset string, tree bool) bool {
 	allowed, _ := load[string](filepath.Join(dir, allowedFile)) // an unreadable record allows nothing
-	return handed(allowed, dataset) != ""
+	return tree && handed(allowed, dataset) != "" || !tree && allowed[dataset] != ""
 }
 
 func (s *Store) checkTree(p Place) error {
@@ -120,16 +135,13 @@ func (s *Store) checkTree(p Place) error {
 	return err
 }
 
-// markContainer is the user property of a parent that createParents has made.
-const markContainer = "tarn:container"
-
 // createParents creates datasets that are never mounted, the outermost first.
 func (s *Store) createParents(ctx context.Context, missing []string) error {
 	for _, parent := range missing {
 		if _, claimed := s.Of(parent); claimed {
 			return refusef("it waits for the copy %s above it", parent)
 		}
-		if err := s.cfg.Engine.Create(ctx, parent, map[string]string{zfs.PropCanMount: "off", markContainer: "on"}, false); err != nil {
+		if err := s.cfg.Engine.Create(ctx, parent, map[string]string{zfs.PropCanMount: "off", naming.MarkContainer: "on"}, false); err != nil {
 			return err
 		}
 	}
@@ -139,9 +151,9 @@ func (s *Store) createParents(ctx context.Context, missing []string) error {
 // dropParents destroys the parents that were created for a former place of a member, if they are empty now.
 func (s *Store) dropParents(ctx context.Context, former Record) {
 	for parent := path.Dir(former.Dataset); former.Tree != "" && strings.Contains(parent, "/"); parent = path.Dir(parent) {
-		props, _ := s.cfg.Engine.Get(ctx, parent, markContainer, zfs.PropCanMount) // one that cannot be read stays
+		props, _ := s.cfg.Engine.Get(ctx, parent, naming.MarkContainer, zfs.PropCanMount) // one that cannot be read stays
 		needed := slices.ContainsFunc(s.fellows(former.Place), func(r Record) bool { return within(r.Dataset, parent) })
-		if needed || props[markContainer].Source != zfs.SourceLocal || props[zfs.PropCanMount].Value != "off" || s.cfg.Engine.Destroy(ctx, parent) != nil {
+		if needed || props[naming.MarkContainer].Source != zfs.SourceLocal || props[zfs.PropCanMount].Value != "off" || s.cfg.Engine.Destroy(ctx, parent) != nil {
 			return
 		}
 	}
@@ -176,9 +188,16 @@ type volumeLister interface {
 	Volumes(ctx context.Context, root string) ([]string, error)
 }
 
+func (s *Store) checkAside(replica, aside string) error {
+	if _, inBase := s.cfg.Bases[path.Dir(path.Dir(aside))]; !inBase || !strings.HasPrefix(path.Base(aside), replica+"-") {
+		return refusef("%s is no divergent copy of replica %s", aside, replica)
+	}
+	return zfs.ValidateComponent(replica)
+}
+
 func (s *Store) reunite(ctx context.Context, r Record, aside string) error {
-	if _, inBase := s.cfg.Bases[path.Dir(path.Dir(aside))]; !inBase || !strings.HasPrefix(path.Base(aside), r.Replica+"-") {
-		return refusef("%s is no divergent copy of replica %s", aside, r.Replica)
+	if err := s.checkAside(r.Replica, aside); err != nil {
+		return err
 	}
 	list, err := s.cfg.Engine.Datasets(ctx, aside)
 	var names []string

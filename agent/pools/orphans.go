@@ -255,11 +255,14 @@ func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, err
 }
 
 // Quiesce unexports and unmounts all writable replica datasets in the pools, assigned or not, unless
-// they are Leased. The agent calls it at startup and shutdown.
-func (o *Orphans) Quiesce(ctx context.Context, pools ...string) error {
+// they are Leased. The agent calls it at startup and shutdown. The replicas in staying are only unexported.
+func (o *Orphans) Quiesce(ctx context.Context, staying map[string]bool, pools ...string) error {
 	var problems []error
 	for _, pool := range pools {
 		open, err := o.writable(ctx, pool)
+		for i, d := range open {
+			open[i].Mounted = !staying[d.Local(markReplica)]
+		}
 		problems = append(problems, err, o.withdrawAll(ctx, open))
 	}
 	return errors.Join(problems...)

@@ -90,7 +90,7 @@ func TestQuiesceWithdrawsManyAtOnce(t *testing.T) {
 		o := &Orphans{Storage: fs, Exports: slowRemovals{}, Roots: map[string]string{"tank": "tank/tarn"}}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := o.Quiesce(ctx, "tank"); !errors.Is(err, zfs.ErrBusy) || !strings.HasPrefix(err.Error(), "1 of 500 ") {
+		if err := o.Quiesce(ctx, nil, "tank"); !errors.Is(err, zfs.ErrBusy) || !strings.HasPrefix(err.Error(), "1 of 500 ") {
 			t.Errorf("ended with %v", err)
 		}
 		if left, err := o.writable(t.Context(), "tank"); err != nil || len(left) != 1 {

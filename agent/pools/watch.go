@@ -119,7 +119,7 @@ func (p *Watch) remember(name string, guid zfs.GUID, prepared bool) {
 func usable(name string, s zfs.PoolStatus) error {
 	switch {
 	case s.Name == "" || s.Health == Unavailable && s.GUID == 0:
-		return fmt.Errorf("%w: pool %s is not imported: see what `zpool import` finds, then `zpool import %s`", zfs.ErrPoolUnavailable, name, name)
+		return fmt.Errorf("%w: pool %s is not imported: see what `zpool import` finds, then `zpool import %s`; if it has another name now, `tarn setup --reclaim NEW --was %[3]s`", zfs.ErrPoolUnavailable, name, name)
 	case s.Health == "SUSPENDED":
 		return fmt.Errorf("%w: pool %s is suspended: repair its devices, then `zpool clear %s`", zfs.ErrPoolUnavailable, name, name)
 	case s.Health != "" && s.Health != "ONLINE" && s.Health != "DEGRADED":

@@ -42,9 +42,12 @@ type original struct {
 
 const inheritedValue = "=inherit"
 
+// AdoptedFile is the name of the record, whose keys are datasets.
+const AdoptedFile = "adopted.json"
+
 // OpenAdopted loads the record from dir. If more is set, further datasets may be adopted.
 func OpenAdopted(dir string, more bool) (*Adopted, error) {
-	a := &Adopted{file: filepath.Join(dir, "adopted.json"), more: more, all: map[string]original{}}
+	a := &Adopted{file: filepath.Join(dir, AdoptedFile), more: more, all: map[string]original{}}
 	text, err := os.ReadFile(a.file)
 	if err == nil {
 		err = json.Unmarshal(text, &a.all)

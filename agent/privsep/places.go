@@ -42,11 +42,11 @@ func (p Policy) checkHarmless(dataset string, assignments []string) error {
 // place handles the verbs that check, claim and release a place.
 func (s *Server) place(ctx context.Context, asked call) (a answer, err error) {
 	store := s.config.Policy.Places
-	if store == nil || len(asked.Args) != 3 && len(asked.Args) != 6 {
+	if store == nil || !slices.Contains([]int{3, 6, 7}, len(asked.Args)) {
 		return a, fmt.Errorf("%w: a place is a replica, a path and a dataset", ErrRefused)
 	}
-	args := append(slices.Clone(asked.Args), "", "", "")
-	p := place.Place{Replica: args[0], Path: args[1], Dataset: args[2], Tree: args[3], Nested: args[4] == "true"}
+	args := append(slices.Clone(asked.Args), "", "", "", "")
+	p := place.Place{Replica: args[0], Path: args[1], Dataset: args[2], Tree: args[3], Nested: args[4] == "true", Properties: args[6]}
 	switch asked.Verb {
 	case verbPlaceCheck:
 		err = store.Check(ctx, p)
@@ -102,6 +102,9 @@ func (c Client) place(ctx context.Context, verb string, op place.Op, p place.Pla
 	args := []string{p.Replica, p.Path, p.Dataset}
 	if p.Tree != "" || op != "" {
 		args = append(args, p.Tree, strconv.FormatBool(p.Nested), string(op))
+	}
+	if p.Properties != "" {
+		args = append(args, p.Properties)
 	}
 	a, err := c.do(ctx, call{Verb: verb, Args: args})
 	if a.Obstacle != "" {

@@ -105,7 +105,7 @@ type answer struct {
 }
 
 const (
-	// maxMessage leaves room for the longest command of package zfs, 512 KiB.
+	// maxMessage leaves room for the longest command of package zfs, 960 KiB.
 	maxMessage = 1 << 20
 	maxArgs    = 16 << 10
 	maxFiles   = 3

@@ -68,6 +68,9 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 		before.Mounted = true
 		delete(before.Props, zfs.PropReadOnly)
 	}
+	if d.Local(naming.MarkDeferred) != "" {
+		delete(before.Props, zfs.PropCanMount)
+	}
 	if earlier, err := home.OriginalOf(d); err == nil && d.Local(naming.MarkWas) != "" && w.s.inPlace() {
 		before = earlier
 	} else if w.s.adoptsOrphan() && !w.s.inPlace() && before.Props[zfs.PropMountpoint] == "" {

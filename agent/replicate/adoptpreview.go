@@ -169,6 +169,9 @@ func ForeseeHistory(ctx context.Context, e retention.SurveyEngine, q *tarnv1.Man
 		if inside {
 			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(d.Local(naming.MarkReceived)), time.Now())
 		}
+		if inside && q.GetSecondary() && d.Written > 0 && len(versions[d.Name]) > 0 {
+			found.ModifiedCount++
+		}
 		// A single share's own quota becomes its refquota.
 		counts := inside && q.GetTree() != nil || found.GetInPlace() && strings.HasPrefix(root, d.Name+"/")
 		if counts && d.Quota > 0 {

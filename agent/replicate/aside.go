@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
+	"strings"
 	"time"
 
 	"tarn/agent/home"
@@ -19,7 +20,7 @@ func (w *Worker) sealHead(ctx context.Context) error {
 	full := w.l.dataset() + "@" + w.unusedSnapshotName(naming.DivergentPrefix+strconv.FormatUint(w.s.writtenEpoch(w.s.f.marks), 10))
 	err := w.cfg.Engine.Snapshot(ctx, full)
 	if errors.Is(err, zfs.ErrQuota) { // a dataset that is being put aside needs no quota
-		if err = w.cfg.Engine.Set(ctx, w.l.dataset(), unlimited()); err == nil {
+		if err = w.liftQuotas(ctx, *w.s.f.ds); err == nil {
 			err = w.cfg.Engine.Snapshot(ctx, full)
 		}
 	}
@@ -28,6 +29,57 @@ func (w *Worker) sealHead(ctx context.Context) error {
 	}
 	w.s.modified, w.s.wantPull = false, true
 	return w.cfg.Engine.Hold(ctx, naming.HoldDivergent, full)
+}
+
+// liftQuotas removes the quotas of a dataset that is being put aside, and records them for its successor.
+func (w *Worker) liftQuotas(ctx context.Context, d zfs.Dataset) error {
+	if d.Quota+d.RefQuota == 0 {
+		return nil
+	}
+	if err := w.cfg.Engine.Set(ctx, d.Name, map[string]string{naming.MarkQuotas: fmt.Sprint(d.Quota, " ", d.RefQuota)}); err != nil {
+		return err
+	}
+	return w.cfg.Engine.Set(ctx, d.Name, unlimited())
+}
+
+// reasonPlaceholder is the value of naming.MarkReason for an empty parent that tarn had created. The other values are
+// those of tarnv1.DivergentReason, in lower case and without the prefix.
+const reasonPlaceholder = "placeholder"
+
+func isPlaceholder(d zfs.Dataset) bool { return d.Local(naming.MarkReason) == reasonPlaceholder }
+
+// whyAside returns the value of naming.MarkReason for the replica's dataset.
+func (w *Worker) whyAside(ctx context.Context) string {
+	s, d := &w.s, *w.s.f.ds
+	if d.Local(naming.MarkContainer) != "" && len(s.f.versions) == 0 {
+		if base, err := w.cfg.Engine.Dataset(ctx, w.l.root()); err == nil && !MayHaveFiles(d, base.Referenced) {
+			return reasonPlaceholder
+		}
+	}
+	switch {
+	case s.a.GetSetAside() && s.isMember():
+		return "left_group"
+	case s.a.GetSetAside():
+		return "replaced"
+	case s.reverting():
+		return "revert"
+	case s.f.marks.role != roleReplica || s.f.marks.epoch > 0 && s.writtenEpoch(s.f.marks) == s.f.marks.epoch-1:
+		return "failover"
+	case strings.HasPrefix(s.f.versions.Newest().Name, naming.DivergentPrefix):
+		return "modified"
+	}
+	return "forked"
+}
+
+// succeed gives the replica's new dataset the children and the local properties of the one that it replaces.
+func (w *Worker) succeed(ctx context.Context, aside string) error {
+	if err := w.home().Succeed(ctx, aside); err != nil { // the facts do not list volumes
+		return fmt.Errorf("take children back: %w", err)
+	}
+	if err := w.home().CarryProperties(ctx, aside); err != nil {
+		w.log.Warn("some properties stay on the divergent copy: set them by hand", "from", aside, "dataset", w.l.dataset(), "err", err)
+	}
+	return ctx.Err()
 }
 
 // putAside moves the diverged dataset, with all its snapshots, below .divergent. Its tarn:op mark
@@ -54,6 +106,10 @@ func (w *Worker) putAside(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	reason := w.whyAside(ctx)
+	if err := e.Set(ctx, f.ds.Name, map[string]string{naming.MarkFormer: f.ds.Name, naming.MarkReason: reason}); err != nil {
+		return err
+	}
 	if err := w.home().PutAside(ctx, name); err != nil {
 		return err
 	}
@@ -62,7 +118,7 @@ func (w *Worker) putAside(ctx context.Context) error {
 	w.view.clock.reset()
 	w.mu.Unlock()
 	w.log.Warn("diverged data put aside", "dataset", name, "epoch", w.s.writtenEpoch(f.marks))
-	if !w.s.reverting() && !w.s.a.GetSetAside() { // these are intentional, so they do not count as divergence
+	if !w.s.reverting() && !w.s.a.GetSetAside() && reason != reasonPlaceholder { // these are intentional, so they do not count as divergence
 		w.hooks.Diverged(w.cfg.ShareID)
 	}
 	return nil
@@ -111,15 +167,10 @@ func (w *Worker) rebase(ctx context.Context) error {
 	m.epoch = max(m.epoch, marksOf(*w.s.f.moved).epoch)
 	props := restingProps(m)
 	maps.Copy(props, w.home().NewProperties())
-	if w.s.inPlace() && w.s.a.GetPath() == "" && !w.cfg.Lacks.MountProperties {
-		own, err := w.cfg.Engine.Get(ctx, moved, zfs.PropMountpoint)
-		if err != nil {
-			return fmt.Errorf("look at the mountpoint: %w", err)
-		}
-		if p := own[zfs.PropMountpoint]; p.Source != zfs.SourceInherited && p.Source != zfs.SourceDefault {
-			props[zfs.PropMountpoint] = p.Value
-		}
+	if err := w.keepMountProps(ctx, moved, props); err != nil {
+		return err
 	}
+	w.seek = true // its parent may take the clone along
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
@@ -133,13 +184,33 @@ func (w *Worker) rebase(ctx context.Context) error {
 	})
 }
 
+// keepMountProps changes props, those of the successor of a dataset in place, so that it has its own mountpoint. An
+// active replica also keeps setuid and devices, as at its adoption.
+func (w *Worker) keepMountProps(ctx context.Context, moved string, props map[string]string) error {
+	if !w.s.inPlace() || w.cfg.Lacks.MountProperties {
+		return nil
+	}
+	own, err := w.cfg.Engine.Get(ctx, moved, zfs.PropMountpoint, zfs.PropSetuid, zfs.PropDevices)
+	for name, p := range own {
+		if name == zfs.PropMountpoint && w.s.a.GetPath() != "" || name != zfs.PropMountpoint && (w.cfg.Unprivileged || w.s.following()) {
+			continue
+		}
+		if delete(props, name); p.Source == zfs.SourceLocal || p.Source == zfs.SourceReceived {
+			props[name] = p.Value
+		}
+	}
+	return err
+}
+
 // finishAside marks the dataset that was put aside as a divergent copy, which is kept until an
 // operator purges it.
 func (w *Worker) finishAside(ctx context.Context) error {
-	if w.s.f.ds != nil && w.s.f.carrier == "" && !w.s.unclaimed() { // the facts do not list volumes
-		if err := w.home().Succeed(ctx, w.s.f.moved.Name); err != nil {
-			return fmt.Errorf("take volumes back: %w", err)
+	if w.s.f.ds != nil && w.s.f.carrier == "" && !w.s.unclaimed() {
+		if err := w.succeed(ctx, w.s.f.moved.Name); err != nil {
+			return err
 		}
+	} else if err := w.liftQuotas(ctx, *w.s.f.moved); err != nil {
+		return err
 	}
 	if moved := *w.s.f.moved; moved.Local(naming.MarkWas) != "" || w.s.inPlace() { // mounted at the adopted path, it would hide the replica
 		if err := ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {

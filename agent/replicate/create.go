@@ -3,8 +3,10 @@ package replicate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"strconv"
 
 	"tarn/agent/naming"
@@ -47,9 +49,19 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 	if !ok {
 		return &zfs.Error{Op: "clone", Object: from, Class: zfs.ErrNotExist, Text: "no snapshot of GUID " + zfs.GUID(src.GetGuid()).String()}
 	}
-	return w.withLocalProps(ctx, from, restingProps(w.newMarks(rolePrimary)), func(props map[string]string) error {
+	props, clone := restingProps(w.newMarks(rolePrimary)), func(props map[string]string) error {
 		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)
-	})
+	}
+	maps.Copy(props, w.home().NewProperties())
+	own, err := allProperties(ctx, w.cfg.Engine, from)
+	parent, unread := allProperties(ctx, w.cfg.Engine, path.Dir(w.l.dataset()))
+	if err = errors.Join(err, unread); err != nil {
+		return err
+	}
+	values, _ := properties.Of(own) // a source in place inherits from other parents
+	values = properties.Initial(values, parent)
+	maps.Copy(values, properties.Local(own))
+	return w.withShareProps(values, props, clone)
 }
 
 // installStaging marks a completely received staging dataset and renames it to the replica's name. The
@@ -82,7 +94,7 @@ func (w *Worker) installStaging(ctx context.Context) error {
 	if err := w.home().Install(ctx, w.l.staging()); err != nil || w.s.f.replaced() == "" {
 		return err
 	}
-	return w.home().Succeed(ctx, w.s.f.replaced()) // the facts do not list volumes
+	return w.succeed(ctx, w.s.f.replaced())
 }
 
 // withOriginProps calls run with props plus the properties of the share from whose snapshot this

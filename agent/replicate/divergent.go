@@ -22,11 +22,13 @@ import (
 // It uses only locally set marks.
 func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 	m := marksOf(d)
-	if m.role != roleDivergent || m.replica == "" || path.Base(path.Dir(d.Name)) != divergentDir {
+	if m.role != roleDivergent || m.replica == "" || isPlaceholder(d) || path.Base(path.Dir(d.Name)) != divergentDir {
 		return nil
 	}
 	c := &tarnv1.DivergentCopy{
-		Dataset: d.Name, Epoch: m.epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.share, ReplicaId: m.replica,
+		Dataset: d.Name, Epoch: m.epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.share, ReplicaId: m.replica, GroupId: TreeOf(d),
+		FormerDataset: strings.ToValidUTF8(d.Local(naming.MarkFormer), ""),
+		Reason:        tarnv1.DivergentReason(tarnv1.DivergentReason_value["DIVERGENT_REASON_"+strings.ToUpper(d.Local(naming.MarkReason))]),
 	}
 	if n, err := strconv.ParseUint(d.Local(naming.MarkBase), 10, 64); err == nil {
 		c.BaseGuid = n

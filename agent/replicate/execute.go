@@ -41,6 +41,11 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.change(ctx, a)
 	}
 	w.stale = true
+	if slices.Contains([]kind{doSealHead, doPutAside, doClearTail, doRetire, doDropSnapshots, doDestroy}, a.kind) {
+		if err := w.home().Verify(ctx); err != nil {
+			return err
+		}
+	}
 	return w.transform(ctx, a)
 }
 
@@ -102,6 +107,8 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.moveInTree(ctx)
 	case doReunite:
 		return w.home().Succeed(ctx, w.s.f.carrier)
+	case doDropPlaceholder:
+		return e.Destroy(ctx, w.s.f.lastAside(isPlaceholder).Name)
 	case doGone:
 		return w.finish(ctx)
 	}
@@ -200,14 +207,20 @@ func (w *Worker) mark(ctx context.Context, m marks) error {
 }
 
 // unmount unmounts the dataset. It uses force after forceAfter failures, but only if the right to
-// write has ended, because the lease expired or another replica became the owner. A demotion never
+// write has ended, because the lease expired or another replica became the owner. A demotion or a revert never
 // forces: it waits for its writers, whose data must not be lost.
 func (w *Worker) unmount(ctx context.Context, name string) error {
 	if err := w.stopTarget(ctx); err != nil {
 		return err
 	}
+	reverts := w.s.held && (w.s.reverting() || w.s.a.GetPaused())
+	if reverts && w.cfg.AwaitGroup != nil {
+		if err := w.cfg.AwaitGroup(w.s.a); err != nil {
+			return err
+		}
+	}
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
-	over := role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.role != roleReplica
+	over := role == tarnv1.Role_ROLE_ACTIVE && !reverts || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.role != roleReplica
 	force := over && f != nil && f.count >= forceAfter
 	if w.s.unclaimed() { // root does not know it as a part of its tree
 		return w.cfg.Engine.Unmount(ctx, name, force)

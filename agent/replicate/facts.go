@@ -81,7 +81,7 @@ func (f *facts) replaced() string {
 // managed returns the adoption marks of the newest divergent copy that was an adopted dataset. The map
 // is empty if there is no such copy.
 func (f *facts) managed() map[string]string {
-	last := f.lastAside(func(d zfs.Dataset) bool { return d.Local(naming.MarkWas) != "" })
+	last := f.lastAside(func(d zfs.Dataset) bool { return d.Local(naming.MarkWas) != "" && !isPlaceholder(d) })
 	kept := map[string]string{}
 	for _, mark := range []string{naming.MarkFrom, naming.MarkWas} {
 		if value := last.Local(mark); value != "" {
@@ -102,6 +102,8 @@ type former struct {
 	stray bool
 	// inFstab means that /etc/fstab mounts the dataset at boot.
 	inFstab bool
+	// empty means that the dataset is a container without snapshots.
+	empty bool
 	// volume means that the dataset is not a filesystem.
 	volume bool
 	// keyRoot is the encryption root, or "" if the dataset is not encrypted. locked means that its key

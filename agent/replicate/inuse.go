@@ -48,6 +48,9 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	if w.s.targetMayRun() {
 		use.By = append(use.By, "the units that are bound to the share's systemd target")
 	}
+	if w.s.target.lingers && len(use.By) == 0 {
+		use.By = []string{"the agent, which lists the group's datasets"}
+	}
 	if stopping && len(use.By) == 0 {
 		use.By = []string{unseenUser}
 	}

@@ -3,10 +3,12 @@ package replicate
 import (
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // unmanageable is an error that keeps a dataset from being adopted or given back until an operator
@@ -32,7 +34,9 @@ func (s *state) mustAdopt() bool {
 }
 
 // newCopy reports whether the copy of a member finds no dataset to adopt, so that it is sent in full.
-func (s *state) newCopy() bool { return s.isMember() && s.following() && s.f.former == nil }
+func (s *state) newCopy() bool { return s.isMemberCopy() && s.f.former == nil }
+
+func (s *state) isMemberCopy() bool { return s.isMember() && s.following() }
 
 // marked reports whether m belongs to this replica, including marks that restore is removing.
 func (s *state) marked(m marks) bool {
@@ -55,10 +59,14 @@ func adoptionRules(s *state) []rule {
 		return []rule{must(true, refuseManaging(nothingThere(s.a.GetManagedFrom())))}
 	}
 	unfit, staying := s.adoptionObstacle(), s.inPlace() && !s.following()
+	replaced := s.isMemberCopy() && f.empty // it is put aside when the copy has arrived, so that its children wait only briefly
+	if replaced && unfit == "" && (s.f.arrived == 0 || s.pulling) {
+		return slices.DeleteFunc(stagingRules(s), func(r rule) bool { return r.act.kind == doInstallStaging })
+	}
 	return []rule{
 		must(unfit != "", refuseManaging(unfit)),
 		must(s.following() && s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
-		must(s.following() && !s.compared, do(doCompare)),
+		must(s.following() && !s.compared && !replaced, do(doCompare)),
 		// Without a lease, the rules of an active replica would unmount it at once.
 		must(staying && !s.lease, do(doIdle)),
 		must(s.unclaimed(), do(doClaim)),
@@ -71,6 +79,16 @@ func adoptionRules(s *state) []rule {
 
 func nameTaken(name string) unmanageable {
 	return unfitf("dataset %s exists, and is not this replica's: tarn does not touch it. Rename it, or make the replica anew with --into DATASET", name)
+}
+
+// hasReceivedMarks reports whether the dataset under the replica's name was made from it by zfs send -R or -p.
+func (s *state) hasReceivedMarks() bool {
+	return s.f.ds != nil && s.f.ds.User[naming.MarkReplica] == zfs.Property{Value: s.l.replica, Source: zfs.SourceReceived}
+}
+
+func receivedMarks(l layout) unmanageable {
+	return unfitf("dataset %s was received from another pool, and may be an old backup: tarn does not touch it. "+
+		"If it has the present data, as after a move to new disks, run on this host as root: tarn setup --reclaim %s", l.dataset(), shellQuote(l.pool))
 }
 
 func nothingThere(name string) unmanageable {
@@ -90,7 +108,7 @@ func (s *state) adoptionObstacle() unmanageable {
 		return unfitf("dataset %s contains %s, where tarn keeps its own: adopt one that does not", d.Name, root)
 	case f.marks.replica != "" && !s.marked(f.marks) && !s.adoptsOrphan():
 		return unfitf("dataset %s carries the marks of replica %s: unmanage that one, or remove its tarn: properties", d.Name, f.marks.replica)
-	case s.isMember() && s.following() && Excluded(*d):
+	case s.isMemberCopy() && Excluded(*d):
 		return unfitf("dataset %s has %s=on, and tarn leaves it alone: exclude its namesake on the active host, too, or rename one of them", d.Name, naming.Exclude)
 	case f.volume:
 		return unfitf("%s is no file system: tarn shares file systems, volumes it leaves alone", d.Name)

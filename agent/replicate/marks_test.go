@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,42 +17,21 @@ import (
 // TestMarksAreAllListed: an engine that is told which user properties matter must be
 // told of all of them.
 func TestMarksAreAllListed(t *testing.T) {
-	files, err := os.ReadDir(".")
+	parsed, err := parser.ParseFile(token.NewFileSet(), "../naming/marks.go", nil, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
-	others := []string{properties.Mark, naming.Exclude, naming.MarkFenced, zfs.PropSystemdIgnore}
-	found := len(others)
-	for _, name := range others {
-		if !slices.Contains(Marks(), name) {
-			t.Errorf("%s is not among Marks", name)
-		}
-	}
-	for _, f := range files {
-		if !strings.HasSuffix(f.Name(), ".go") || strings.HasSuffix(f.Name(), "_test.go") {
-			continue
-		}
-		parsed, err := parser.ParseFile(token.NewFileSet(), f.Name(), nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ast.Inspect(parsed, func(n ast.Node) bool {
-			spec, ok := n.(*ast.ValueSpec)
-			if !ok || !strings.HasPrefix(spec.Names[0].Name, "mark") || len(spec.Values) == 0 {
-				return true
+	want := []string{properties.Mark, zfs.PropOwner, zfs.PropSystemdIgnore}
+	ast.Inspect(parsed, func(n ast.Node) bool {
+		if literal, ok := n.(*ast.BasicLit); ok {
+			if value, _ := strconv.Unquote(literal.Value); strings.HasPrefix(value, naming.MarkPrefix) && value != naming.MarkPrefix {
+				want = append(want, value)
 			}
-			literal, ok := spec.Values[0].(*ast.BasicLit)
-			if !ok {
-				return true
-			}
-			found++
-			if value, err := strconv.Unquote(literal.Value); err != nil || !slices.Contains(Marks(), value) {
-				t.Errorf("%s: %s is not among Marks", f.Name(), literal.Value)
-			}
-			return true
-		})
-	}
-	if found != len(Marks()) {
-		t.Errorf("%d marks found, %d listed", found, len(Marks()))
+		}
+		return true
+	})
+	slices.Sort(want)
+	if got := slices.Sorted(slices.Values(Marks())); !slices.Equal(got, want) {
+		t.Errorf("Marks has %v, want %v", got, want)
 	}
 }

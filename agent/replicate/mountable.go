@@ -33,7 +33,7 @@ func (s *state) misplaced() bool {
 	}
 	// The copy of a member gets its path at its promotion, so that it can go on inheriting it through renames.
 	want := s.formerPath()
-	if s.isMember() && s.following() {
+	if s.isMemberCopy() {
 		want = ""
 	}
 	return !s.pathTried && want != "" && want != d.Mountpoint

@@ -14,7 +14,8 @@ import (
 // Marks returns the names of the user properties that this package reads.
 func Marks() []string {
 	return []string{naming.MarkShare, naming.MarkReplica, naming.MarkRole, naming.MarkEpoch, naming.MarkOp, naming.MarkPeers, naming.MarkSince, naming.MarkFrom, naming.MarkWas, naming.MarkBase, naming.MarkFlags, naming.MarkRoot,
-		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore}
+		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore,
+		naming.MarkFormer, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred}
 }
 
 // Values of tarn:role.

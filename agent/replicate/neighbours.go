@@ -17,7 +17,7 @@ import (
 // be snapshotted, because it is not active or its marks do not say so yet.
 func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	a, f := w.s.a, &w.s.f
-	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.role != rolePrimary || f.marks.epoch != a.GetEpoch() || w.leftAlone() {
+	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.role != rolePrimary || f.marks.epoch != a.GetEpoch() || w.leftAlone() || a.GetPaused() {
 		return cadence.Tracked{}, false
 	}
 	t = cadence.Tracked{

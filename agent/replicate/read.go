@@ -32,7 +32,7 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 		f.marks, f.received = marksOf(*f.ds), retention.ParsePeriods(f.ds.Local(naming.MarkReceived))
 		f.earlier, _ = strconv.ParseUint(f.ds.Local(naming.MarkEarlier), 10, 64) // 0 without the mark
 		w.unmeasured, w.measured = 0, time.Now()
-		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil {
+		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil && (w.s.marked(f.marks) || !errors.Is(err, zfs.ErrNotExist)) {
 			return f, err
 		}
 		f.base = w.tokenBase(ctx, f.ds.ResumeToken)
@@ -302,6 +302,10 @@ func lookFormer(ctx context.Context, e Engine, from string) (*former, error) {
 		case f.below == "":
 			f.below = d.Name
 		}
+	}
+	if !f.volume && IsContainer(f.ds) {
+		versions, err := e.Versions(ctx, from)
+		f.empty = err == nil && len(versions) == 0
 	}
 	fstab, _ := os.ReadFile("/etc/fstab") // a host may have none
 	f.inFstab = mountsAtBoot(string(fstab), from)

@@ -104,7 +104,7 @@ func (w *Worker) yield(ctx context.Context, dataset string) error {
 	for _, d := range list {
 		switch {
 		case !strings.HasPrefix(d.Origin, dataset+"@"):
-		case strings.HasPrefix(d.Name, w.l.root()+"/"):
+		case strings.HasPrefix(d.Name, w.l.root()+"/") || PlacedBy(d, w.l.root()) != "":
 			return w.yieldTo(ctx, d, dataset)
 		default:
 			e.Text = fmt.Sprintf("somebody made the clone %s of %s", d.Name, d.Origin)

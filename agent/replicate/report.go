@@ -44,6 +44,9 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		w.describe(r)
 		w.describeKey(r)
 	}
+	if w.s.revertErr != nil {
+		r.RefusedRevertEpoch = a.GetEpoch()
+	}
 	if w.s.acked() {
 		w.acknowledge(r)
 	}
@@ -253,11 +256,11 @@ func (w *Worker) refusalReport() *tarnv1.ReplicaError {
 	_, renamed := errors.AsType[renamedAway](r.err)
 	waits = waits || renamed && w.s.inPlace()
 	// These are checked periodically, and end when an operator repairs the cause.
-	mendable := renamed || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
+	mendable := renamed || w.s.revertErr != nil || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
 	if waits && time.Since(r.since) < quietFor {
 		return nil
 	}
-	return &tarnv1.ReplicaError{Code: w.code, Message: r.err.Error(), Since: timestamppb.New(r.since), Retrying: waits || mendable}
+	return &tarnv1.ReplicaError{Code: w.code, Message: r.err.Error(), Since: timestamppb.New(r.since), Retrying: waits || mendable, ReceivedMarks: w.s.hasReceivedMarks()}
 }
 
 // damageReport returns the error report for a dataset with data that its pool cannot read.

@@ -1,7 +1,10 @@
 package replicate
 
 import (
+	"cmp"
+	"fmt"
 	"strings"
+	"time"
 
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -23,6 +26,19 @@ func revertTarget(a *tarnv1.Assignment) zfs.GUID {
 
 // reverting reports whether the epoch began with a revert that the dataset has not completed yet.
 func (s *state) reverting() bool { return revertTarget(s.a) != 0 && s.f.marks.epoch < s.a.GetEpoch() }
+
+// revertPatience is how long a revert waits for programs to stop and to close their files.
+const revertPatience = time.Minute
+
+// giveUpRevert ends the attempts at a revert that cannot begin, so that it does not fire much later. The leader then
+// cancels it.
+func (w *Worker) giveUpRevert() {
+	s, f := &w.s, cmp.Or(w.failures[doStopTarget], w.failures[doUnmount])
+	if f != nil && s.lease && s.a.GetReverting() && s.f.ds != nil && s.reverting() && s.open() && s.f.marks.role == rolePrimary && s.f.marks.op == "" &&
+		s.revertErr == nil && time.Since(s.begun) >= revertPatience {
+		s.revertErr = fmt.Errorf("the revert cannot begin, and is cancelled: %w", f.err)
+	}
+}
 
 // forked returns the newest snapshot that the dataset has in common with the share's history, if the
 // dataset is known to have diverged after it. Otherwise it returns nil.

@@ -29,19 +29,21 @@ func activeRules(s *state) []rule {
 	switch {
 	case s.mustAdopt():
 		return adoptionRules(s)
+	case f.ds == nil && s.a.GetPaused() && s.a.GetEstablished(): // it may have been put aside with its parent
+		return missingRules(s)
 	case f.ds == nil:
 		return createRules(s)
 	}
-	suspended := !s.lease
-	ro := f.ds.ReadOnly
 	var rules []rule
-	if s.reverting() {
+	if s.reverting() && !s.a.GetPaused() && s.revertErr == nil {
 		rules = append(rejoinRules(s), must(!s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoRevert)))
 	}
 	rules = append(rules,
-		must(suspended && s.reachable(), do(doUnexport)),
-		must(suspended && s.open(), do(doUnmount)),
-		must(suspended && !ro, do(doReadOnly)),
+		must(!s.lease && s.reachable(), do(doUnexport)),
+		must(!s.lease && s.open(), do(doUnmount)),
+		must(!s.held && !s.lease && !f.ds.ReadOnly, do(doReadOnly)),
+		must(s.revertErr != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, s.revertErr)),
+		must(s.a.GetPaused(), do(doIdle)),
 		must(s.token(), do(doAbort)),
 		encryptionRule(s),
 		must(f.marks.role != rolePrimary && !s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoBase)),
@@ -116,6 +118,7 @@ func createRules(s *state) []rule {
 		must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
 		must(s.stagingUnusable(), do(doDropStaging)),
 		must(src != nil && complete, do(doInstallStaging)),
+		must(s.unclaimed(), do(doClaim)),
 		must(src != nil && src.GetSamePool(), do(doClone)),
 		must(src != nil && !s.pulling, action{kind: doPullStaging, want: want}),
 		must(src == nil, do(doCreate)),
@@ -138,15 +141,10 @@ func secondaryRules(s *state) []rule {
 		return adoptionRules(s)
 	}
 	if f.ds == nil {
-		return append(missingRules(s), []rule{
-			must(s.inRecovery(), do(doIdle)),
-			must(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
-			must(s.unclaimed(), do(doClaim)),
-			must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
-			must(s.stagingUnusable(), do(doDropStaging)),
-			must(f.arrived != 0, do(doInstallStaging)),
-			may(s.mayPull(), do(doPullStaging)),
-		}...)
+		return append(missingRules(s), stagingRules(s)...)
+	}
+	if s.a.GetReverting() && s.reverting() && f.marks.role == roleReplica && f.marks.op == "" && f.ds.ReadOnly {
+		return nil // the revert may yet be cancelled
 	}
 	empty := f.versions.Newest().GUID == 0 && !s.pulling && f.ds.ResumeToken == ""
 	rules := append(rejoinRules(s),
@@ -158,12 +156,26 @@ func secondaryRules(s *state) []rule {
 	return append(append(rules, leftoverRules(s)...), followRules(s)...)
 }
 
+// stagingRules returns the rules that receive a full stream, and make it the replica's dataset.
+func stagingRules(s *state) []rule {
+	return []rule{
+		must(s.inRecovery(), do(doIdle)),
+		must(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
+		must(s.unclaimed(), do(doClaim)),
+		must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
+		must(s.stagingUnusable(), do(doDropStaging)),
+		must(s.f.arrived != 0, do(doInstallStaging)),
+		may(s.mayPull(), do(doPullStaging)),
+	}
+}
+
 // leftoverRules returns the rules that discard a staging dataset although the replica has its dataset. That
-// happens when the dataset was renamed away and has been renamed back.
+// happens when the dataset was renamed away and has been renamed back. They also discard a replaced placeholder.
 func leftoverRules(s *state) []rule {
 	return []rule{
 		may(s.stagingToken() && !s.pulling, do(doAbortStaging)),
 		may(s.f.staging != nil && !s.stagingToken() && !s.pulling, do(doDropStaging)),
+		may(s.f.lastAside(isPlaceholder).Name != "" && s.f.carrier == "", do(doDropPlaceholder)),
 	}
 }
 

@@ -71,6 +71,8 @@ func (w *Worker) round(ctx context.Context) {
 		}
 		w.updateNeighbours()
 		w.finishResync()
+		w.giveUpRevert()
+		w.awaitSurvey()
 		act := w.next()
 		if act.kind == doIdle || act.kind == doRefuse {
 			w.recordRefusal(act)
@@ -106,6 +108,8 @@ func (w *Worker) loadAssignment() {
 	w.s.backoff, w.s.hasKeyDir = w.backingOff, w.cfg.Keys != nil
 	if startsEpisode(a, old) {
 		w.beginEpisode(old)
+	} else if old.GetPaused() {
+		w.s.begun = time.Now()
 	}
 	if a.GetPreparingOpId() != old.GetPreparingOpId() {
 		w.preparing = time.Now()
@@ -140,7 +144,7 @@ func (s *state) mayCome(old *tarnv1.Assignment) bool {
 func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	w.stopPull()
 	w.unfollow()
-	w.s.episode = episode{wantPull: true}
+	w.s.episode = episode{wantPull: true, begun: time.Now()}
 	if old.GetRole() != w.s.a.GetRole() { // an administrator may change the properties of an active replica
 		w.s.props = shareProperties{base: w.s.props.base, aliases: map[properties.Alias]bool{}}
 	}
@@ -155,7 +159,8 @@ func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 func (w *Worker) refresh(ctx context.Context) error {
 	a := w.s.a
 	had := w.s.lease
-	w.s.lease = a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch())
+	w.s.held = a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch())
+	w.s.lease = w.s.held && !a.GetPaused()
 	w.stale = w.stale || w.s.inPlace() && had != w.s.lease // another dataset may have its name by now
 	comparing := w.compare && !w.s.pulling
 	w.stale = w.stale || w.keyDue(time.Now())
@@ -336,7 +341,7 @@ func (w *Worker) sleepTime(now time.Time) time.Duration {
 	if w.resync.open() {
 		wait = min(wait, lookAgain)
 	}
-	if w.use != nil {
+	if w.use != nil || w.s.target.lingers {
 		wait = min(wait, useEvery)
 	}
 	for k, f := range w.failures {

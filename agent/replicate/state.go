@@ -12,11 +12,12 @@ import (
 // state is the complete input of step: the assignment, the facts, and the worker's memory.
 type state struct {
 	// rest is how long the next pull has to wait for its turn.
-	rest  time.Duration
-	a     *tarnv1.Assignment
-	l     layout
-	f     facts
-	lease bool
+	rest time.Duration
+	a    *tarnv1.Assignment
+	l    layout
+	f    facts
+	// lease means that the replica may be written. held is also true if only a pause prevents that.
+	lease, held bool
 	episode
 
 	// export is the state that the exporter last confirmed, or nil if it is unknown.
@@ -106,6 +107,9 @@ type episode struct {
 	compared, unrelated, formerFree bool
 	// pathTried means that the former mountpoint has been set, or was rejected.
 	pathTried bool
+	// begun is when the episode began or its last pause ended, and revertErr the cause for which its revert was given up.
+	begun     time.Time
+	revertErr error
 	// untied means that tarn's holds have been removed from the dataset that is being given back.
 	untied bool
 }

@@ -38,6 +38,7 @@ func step(s *state) action {
 func guardRules(s *state) []rule {
 	f := &s.f
 	return append(rebaseRules(s),
+		must(s.hasReceivedMarks(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, receivedMarks(s.l))),
 		must(f.ds != nil && !s.own() && s.inPlace(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, nameTaken(s.l.place))),
 		must(f.ds != nil && !s.own(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, errForeign)),
 		must(f.ds != nil && s.epochAhead(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errEpochAhead)),
@@ -49,6 +50,7 @@ func rebaseRules(s *state) []rule {
 	f := &s.f
 	cloneOf := f.ds != nil && f.moved != nil && strings.HasPrefix(f.ds.Origin, f.moved.Name+"@")
 	return []rule{
+		must(f.moved != nil && f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{f.away, s.l.dataset()})),
 		must(f.moved != nil && f.ds == nil && s.unclaimed(), do(doClaim)),
 		must(f.moved != nil && f.ds == nil && f.common() != 0, do(doRebase)),
 		must(cloneOf, do(doPromote)),

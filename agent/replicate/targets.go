@@ -20,12 +20,13 @@ type target struct {
 	// started is the name under which the target runs, or "".
 	started string
 	stopped bool
+	// lingers means that it runs on although a promotion is prepared, because that may yet be refused.
+	lingers bool
 }
 
 // wantedTarget returns the name under which the replica's target is to run, or "" if it is to be stopped.
-// It stops while a promotion is prepared, so that programs have time to end before writes are blocked.
 func (s *state) wantedTarget() string {
-	if !s.target.present || !s.lease || !s.mounted() || s.f.ds.ReadOnly || !s.own() || !s.conforms() || s.a.GetPreparingOpId() != "" {
+	if !s.target.present || !s.lease || !s.mounted() || s.f.ds.ReadOnly || !s.own() || !s.conforms() || s.stopsEarly() {
 		return ""
 	}
 	return s.a.GetTargetName()
@@ -34,11 +35,19 @@ func (s *state) wantedTarget() string {
 // targetMayRun reports whether units may still be bound to the replica.
 func (s *state) targetMayRun() bool { return s.target.present && !s.target.stopped }
 
-// targetMustStop reports whether the target has to stop now. Unless a promotion is prepared, the export
+// stopsEarly reports whether the target stops while the share is still served: before a promotion blocks writes, and
+// before a revert unmounts a member.
+func (s *state) stopsEarly() bool {
+	return s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && (s.a.GetPreparingOpId() != "" && !s.target.lingers || s.a.GetGroupReverting() && !s.reverting())
+}
+
+// Bound reports whether units may still be bound to the replica. Any goroutine may call it.
+func (w *Worker) Bound() bool { return w.cfg.Targets != nil && !w.unbound.Load() }
+
+// targetMustStop reports whether the target has to stop now. Unless it stops early, the export
 // goes first, since bound units may take long.
 func (s *state) targetMustStop() bool {
-	preparing := s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && s.a.GetPreparingOpId() != ""
-	return s.targetMayRun() && s.wantedTarget() == "" && (preparing || !s.reachable())
+	return s.targetMayRun() && s.wantedTarget() == "" && (s.stopsEarly() || !s.reachable())
 }
 
 func (w *Worker) startTarget(ctx context.Context) error {
@@ -49,6 +58,7 @@ func (w *Worker) startTarget(ctx context.Context) error {
 		}
 	}
 	w.s.target = target{present: true}
+	w.unbound.Store(false)
 	err := w.cfg.Targets.Start(ctx, w.cfg.ReplicaID, name)
 	if err == nil {
 		w.s.target.started = name
@@ -62,5 +72,6 @@ func (w *Worker) stopTarget(ctx context.Context) error {
 	}
 	err := w.cfg.Targets.Stop(ctx, w.cfg.ReplicaID)
 	w.s.target = target{present: true, stopped: err == nil}
+	w.unbound.Store(err == nil)
 	return err
 }

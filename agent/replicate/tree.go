@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,6 +27,24 @@ func Excluded(d zfs.Dataset) bool { return IsOn(d.User[naming.Exclude].Value) }
 // IsOn reports whether a value of the property Exclude means yes.
 func IsOn(value string) bool {
 	return slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(value))
+}
+
+// containerBytes is more than an empty file system references on any layout of disks.
+const containerBytes = 1 << 20
+
+// IsContainer reports whether a dataset only holds others: a pool's root, or one that cannot be mounted and
+// has next to no data.
+func IsContainer(d zfs.Dataset) bool {
+	return !strings.Contains(d.Name, "/") || !d.Mounted && (d.CanMount == off || d.Mountpoint == "") && d.Referenced < containerBytes
+}
+
+// MayHaveFiles reports whether a dataset is larger than one of its pool that was never mounted, which references
+// empty bytes. Encryption adds blocks of its own.
+func MayHaveFiles(d zfs.Dataset, empty int64) bool {
+	if d.Encrypted {
+		empty = 3*empty + 32<<10
+	}
+	return d.Referenced > empty+empty/16
 }
 
 // WasFenced reports whether a dataset is read-only and not mounted only because of a fence.
@@ -79,12 +98,32 @@ func (w *Worker) checkNoMembersBelow(ctx context.Context) error {
 type surveyed struct {
 	survey *tarnv1.TreeSurvey
 	epoch  uint64
+	// preparing is the promotion that was being prepared, and since the end of the first survey for it.
+	preparing string
+	since     time.Time
 }
 
-// SeeTree gives the worker of a group's share a survey for its reports.
-func (w *Worker) SeeTree(survey *tarnv1.TreeSurvey, epoch uint64) {
-	w.tree.Store(&surveyed{survey, epoch})
+// SeeTree gives the worker of a group's share a survey for its reports. preparing is the promotion that was being
+// prepared when it began, or "".
+func (w *Worker) SeeTree(survey *tarnv1.TreeSurvey, epoch uint64, preparing string) {
+	next := &surveyed{survey, epoch, preparing, time.Now()}
+	if last := w.tree.Load(); last != nil && last.preparing == preparing {
+		next.since = last.since
+	}
+	w.tree.Store(next)
 	w.poke()
+}
+
+// cancelTime is how long the leader gets to cancel a promotion after a survey has found a change of the tree.
+const cancelTime = 10 * time.Second
+
+// awaitSurvey keeps the programs of a group running until a new survey has shown that its promotion can go on. A
+// forced one is not cancelled, and goes on after cancelTime.
+func (w *Worker) awaitSurvey() {
+	op, seen := w.s.a.GetPreparingOpId(), cmp.Or(w.tree.Load(), &surveyed{})
+	changed := len(seen.survey.GetObstacles())+len(seen.survey.GetFound())+len(seen.survey.GetRenamed())+len(seen.survey.GetDeparted()) > 0
+	w.s.target.lingers = op != "" && w.s.a.GetTree() != nil && w.s.lease && w.s.mounted() &&
+		(seen.preparing != op && time.Since(w.preparing) < time.Minute || changed && time.Since(seen.since) < cancelTime)
 }
 
 // survey returns the survey of the present epoch, or nil.
@@ -102,8 +141,11 @@ func (w *Worker) treeReport() *tarnv1.ReplicaError {
 		return nil
 	}
 	text := all[0]
-	if len(all) > 1 {
-		text += fmt.Sprintf(" (the first of %d such datasets)", len(all))
+	if len(all) > 1 && len(all[0])+len(all[1]) < 1500 {
+		text += "; " + all[1]
+	}
+	if len(all) > 2 || len(all) > 1 && text == all[0] {
+		text += fmt.Sprintf(" (%d such datasets in all)", len(all))
 	}
 	return &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, Retrying: true, Message: text}
 }

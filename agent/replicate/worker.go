@@ -73,6 +73,8 @@ type Config struct {
 	Crowded func() bool
 	// AwaitParents returns how long a replica in place has to wait before it claims its name. It may be nil.
 	AwaitParents func(*tarnv1.Assignment) time.Duration
+	// AwaitGroup returns home.ErrWaits while a revert may not unmount a replica of a group yet. It may be nil.
+	AwaitGroup func(*tarnv1.Assignment) error
 	// Pace delays pulls, and Hold limits retention; both optional.
 	Pace Pace
 	Hold func() retention.Hold
@@ -147,6 +149,8 @@ type Worker struct {
 	pruner  *retention.Pruner
 	catalog catalog.Catalog
 	tree    atomic.Pointer[surveyed]
+	// unbound means that the replica's systemd target is known to have stopped.
+	unbound atomic.Bool
 
 	mu        sync.Mutex
 	assigned  *tarnv1.Assignment
@@ -247,7 +251,9 @@ func NewWorker(cfg Config) (*Worker, error) {
 		s:   state{unlisted: cfg.Lacks.HoldList, target: target{present: cfg.Targets != nil}}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
 		jobs: make(chan func(context.Context)), followers: map[string]follower{},
 	}
-	w.pruner = w.newPruner()
+	if w.pruner = w.newPruner(); cfg.Place != "" {
+		w.catalog.Replica = cfg.ReplicaID
+	}
 	return w, nil
 }
 
@@ -319,7 +325,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties, g.NoHolds = w.past, w.serveProperties, w.l.place != ""
-	g.Verify = w.homeIn("").Verify
+	g.Verify, g.InPlace = w.homeIn("").Verify, w.catalog.Replica
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
 	}

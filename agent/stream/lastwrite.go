@@ -57,9 +57,9 @@ type writeSearch struct {
 // addLastWrite adds the last-write header to a response that reports forked histories. It returns
 // forked, or the error of the search, because the receiver must not decide without the last write.
 func (s *Server) addLastWrite(ctx context.Context, answer http.Header, g Grant, receiver string, forked error) error {
-	versions, err := s.cfg.Engine.Versions(ctx, g.Dataset)
+	versions, err := s.list(ctx, g)
 	if err != nil {
-		return fmt.Errorf("list versions: %w", err)
+		return err
 	}
 	snaps := zfs.History(versions).Snapshots()
 	s.mu.Lock()

@@ -68,16 +68,30 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 		}
 	}
 	for attempt := 0; ; attempt++ {
-		versions, err := s.cfg.Engine.Versions(ctx, g.Dataset)
+		versions, err := s.list(ctx, g)
 		if err != nil {
-			return plan{}, nil, fmt.Errorf("list versions: %w", err)
+			return plan{}, nil, err
 		}
 		p, src, err := s.begin(ctx, g, versions, req)
 		vanished := errors.Is(err, zfs.ErrNotExist) || errors.Is(err, zfs.ErrBaseMissing)
-		if attempt > 0 || !vanished || req.Want != 0 {
+		// A rename cuts a listing short, which must not make a receiver start over.
+		forked := g.InPlace != "" && (errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon))
+		if attempt > 0 || !vanished && !forked || req.Want != 0 {
 			return p, src, err
 		}
 	}
+}
+
+// list returns the versions of the granted replica, and never those of another that has taken its name.
+func (s *Server) list(ctx context.Context, g Grant) ([]zfs.Version, error) {
+	versions, err := s.cfg.Engine.Versions(ctx, g.Dataset)
+	if err != nil {
+		return nil, fmt.Errorf("list versions: %w", err)
+	}
+	if g.InPlace != "" && naming.OthersAmong(versions, g.InPlace) {
+		return nil, fmt.Errorf("another dataset has the name %s now: %w", g.Dataset, zfs.ErrNotExist)
+	}
+	return versions, nil
 }
 
 // begin chooses the step and starts zfs send. From then on, ZFS itself prevents the destruction of the

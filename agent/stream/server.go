@@ -62,6 +62,8 @@ type Grant struct {
 	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
 	// Properties reads the share's ZFS properties. Optional.
 	Properties func(ctx context.Context) (Properties, error)
+	// InPlace is the id of the source replica if users may rename Dataset, and otherwise "".
+	InPlace string
 	// Verify fails if Dataset is no longer the replica's, because a user has given its name to another.
 	// Optional.
 	Verify func(ctx context.Context) error

@@ -2,11 +2,13 @@
 package tree
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"tarn/agent/naming"
 	"tarn/agent/place"
@@ -25,8 +27,8 @@ const (
 	longestObstacle = 2000
 	// longestName leaves room for the names of tarn's snapshots and bookmarks, within the 255 bytes of ZFS.
 	longestName = 185
-	// containerBytes is more than an empty file system references on any layout of disks.
-	containerBytes = 1 << 20
+	// maxContainers limits the containers whose mountpoints and properties are copied.
+	maxContainers = 100
 )
 
 // Member is a replica of a group's member on this host.
@@ -50,18 +52,16 @@ type Input struct {
 	Members map[string]Member
 	// Assigned reports whether a replica of any share is assigned to this host.
 	Assigned func(replicaID string) bool
+	// HasFiles reports whether a container has files, or may have. It may be nil.
+	HasFiles func(zfs.Dataset) bool
+	// Excluded is called for each excluded dataset. It may be nil.
+	Excluded func(zfs.Dataset)
 	// Predates reports whether a dataset was here before the group moved here. It may be nil.
 	Predates func(zfs.Dataset) bool
 }
 
 // Volume is a block device below the root, with its value of tarn:exclude.
 type Volume struct{ Name, Exclude string }
-
-// IsContainer reports whether a dataset only holds others: a pool's root, or one that cannot be mounted and
-// has next to no data.
-func IsContainer(d zfs.Dataset) bool {
-	return !strings.Contains(d.Name, "/") || !d.Mounted && (d.CanMount == "off" || d.Mountpoint == "") && d.Referenced < containerBytes
-}
 
 type surveyor struct {
 	Input
@@ -72,6 +72,7 @@ type surveyor struct {
 	// blocked has the datasets with an obstacle, and those below them.
 	blocked  map[string]bool
 	excluded map[string]bool
+	names    map[string]bool // of all datasets
 	rootPath string
 }
 
@@ -82,6 +83,10 @@ func Survey(in Input) (survey *tarnv1.TreeSurvey, unseen []string) {
 		if !m.Assignment.GetEstablished() || leaves(m.Assignment) {
 			s.byName[m.Assignment.GetDataset()] = m.Assignment
 		}
+	}
+	s.names = map[string]bool{}
+	for _, d := range in.Datasets {
+		s.names[d.Name] = true
 	}
 	for _, d := range in.Datasets {
 		s.visit(d)
@@ -120,20 +125,50 @@ func (s *surveyor) visit(d zfs.Dataset) {
 	switch {
 	case d.Name == s.Root && !s.Tree.GetContainer():
 		s.rootPath = d.Mountpoint
+	case d.Name == s.Root:
+		s.visitContainer(d, "")
 	case member != nil && !leaves(member):
 		s.visitMember(d, member, name, inside)
-	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/"):
+	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/") || isPast(d.Name) && !isPast(s.Root):
 	case s.excludes(d.Name, d.User[naming.Exclude].Value):
-		s.excluded[d.Name] = !IsContainer(d) || s.excluded[path.Dir(d.Name)]
+		s.excluded[d.Name] = !replicate.IsContainer(d) || s.excluded[path.Dir(d.Name)]
+		if s.Excluded != nil {
+			s.Excluded(d)
+		}
 	case s.blocked[path.Dir(d.Name)]:
 		s.blocked[d.Name] = true
 	case waiting != nil:
 		s.block(d.Name, "has the name of a former member, whose copies are not put aside yet", "wait for their hosts")
-	case IsContainer(d) && replicate.PlacedBy(d, s.Base) == "":
+	case replicate.IsContainer(d) && replicate.PlacedBy(d, s.Base) == "":
 		s.out.ContainerCount++
+		s.visitContainer(d, name)
 	default:
 		s.visitNew(d, name)
 	}
+}
+
+// isPast reports whether a dataset is, or holds, the clone of a group.
+func isPast(dataset string) bool {
+	_, below, _ := strings.Cut(dataset, "/")
+	return strings.HasPrefix(below+"/", "tarn-past/")
+}
+
+// visitContainer lists a container. Files in it are an obstacle, but not for the datasets below it.
+func (s *surveyor) visitContainer(d zfs.Dataset, name string) {
+	if c := (&tarnv1.TreeContainer{Name: name}); len(s.out.GetContainers()) < maxContainers && utf8.ValidString(d.Mountpoint) {
+		if !s.Tree.GetOwnPaths() {
+			c.Mountpoint = cmp.Or(d.Mountpoint, "none")
+		}
+		s.out.Containers = append(s.out.Containers, c)
+	}
+	if s.HasFiles == nil || strings.EqualFold(d.Local(naming.Exclude), naming.ExcludeFiles) || !s.HasFiles(d) {
+		return
+	}
+	why, remedy := "cannot be mounted and may have files, which are not copied", "give it a mountpoint and mount it"
+	if name == "" {
+		why, remedy = "has files of its own, which are not copied", "move them into a dataset below it"
+	}
+	s.say(fmt.Sprintf("dataset %s %s: %s, or go on without them with `zfs set %s=%s %s`", d.Name, why, remedy, naming.Exclude, naming.ExcludeFiles, display.ShellWord(d.Name)))
 }
 
 func (s *surveyor) visitMember(d zfs.Dataset, a *tarnv1.Assignment, name string, inside bool) {
@@ -143,12 +178,19 @@ func (s *surveyor) visitMember(d zfs.Dataset, a *tarnv1.Assignment, name string,
 		s.out.Departed = append(s.out.Departed, a.GetShareId())
 	case !inside:
 		s.block(d.Name, "was moved out of the tree "+s.Root+", and is still copied as its member "+a.GetMemberName(), "move it back")
-	case name != a.GetMemberName():
-		if s.out.Renamed == nil {
-			s.out.Renamed = map[string]string{}
+		if id := a.GetShareId(); s.names[s.Root+"/"+a.GetMemberName()] { // it makes way for the dataset that has its name now
+			s.rename(a, a.GetMemberName()+".moved-"+id[max(0, len(id)-8):])
 		}
-		s.out.Renamed[a.GetShareId()] = name
+	case name != a.GetMemberName():
+		s.rename(a, name)
 	}
+}
+
+func (s *surveyor) rename(a *tarnv1.Assignment, name string) {
+	if s.out.Renamed == nil {
+		s.out.Renamed = map[string]string{}
+	}
+	s.out.Renamed[a.GetShareId()] = name
 }
 
 func (s *surveyor) visitNew(d zfs.Dataset, name string) {

@@ -27,7 +27,11 @@ func (s *replicas) ListDivergentCopies(ctx context.Context, req *tarnv1.ListDive
 		return nil, err
 	}
 	wanted := func(c *tarnv1.DivergentCopy) bool {
-		return matches(req.GetShareId(), c.GetShareId()) && matches(req.GetReplicaId(), c.GetReplicaId())
+		share, _ := v.Share(c.GetShareId())
+		c.GroupId = cmp.Or(share.GetGroupId(), c.GetGroupId())
+		root, _ := v.Replica(req.GetReplicaId())
+		beside := c.GetGroupId() != "" && root.GetShareId() == c.GetGroupId() && root.GetHost() == c.GetHost()
+		return (matches(req.GetShareId(), c.GetShareId()) || req.GetShareId() == c.GetGroupId()) && (matches(req.GetReplicaId(), c.GetReplicaId()) || beside)
 	}
 	named := req.GetShareId() != "" || req.GetReplicaId() != ""
 	out := &tarnv1.ListDivergentCopiesResponse{}
@@ -176,7 +180,7 @@ func redactCopy(who gate.Caller, c *tarnv1.DivergentCopy) *tarnv1.DivergentCopy 
 	if who.IsOperator() {
 		return c
 	}
-	c.Dataset, c.HostId, c.Host = "", "", ""
+	c.Dataset, c.FormerDataset, c.HostId, c.Host = "", "", "", ""
 	if c.Purge != nil {
 		c.Purge = &tarnv1.PurgeOrder{Guid: c.GetGuid(), RequestedAt: c.Purge.GetRequestedAt(), Reason: c.Purge.GetReason()}
 	}

@@ -61,8 +61,11 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 	if h.share, err = gate.From(ctx).Share(v, shareID); err != nil {
 		return nil, err
 	}
-	if refusal := raftfsm.NotForMirror(h.share, "id", "history"); refusal != nil {
+	if refusal := v.CheckMethod("GetShareHistory", "id", h.share); refusal != nil {
 		return nil, refusal
+	}
+	if at != nil && h.share.GetTree().GetContainer() { // its empty dataset is the same at any time
+		h.at = timestamppb.New(time.Now().Add(clockSlack))
 	}
 	for _, r := range activeFirst(v, h.share) {
 		if r.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(r.GetStatus()) && (offsite || !raftfsm.IsOffsite(r)) {
@@ -71,7 +74,7 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 	}
 	var asking sync.WaitGroup
 	for i := range h.replicas {
-		asking.Go(func() { c.askStates(ctx, v, &h.replicas[i], at, wait) })
+		asking.Go(func() { c.askStates(ctx, v, &h.replicas[i], h.at, wait) })
 	}
 	asking.Wait()
 	return h, nil
@@ -171,7 +174,7 @@ func (s *shares) GetShareHistory(ctx context.Context, req *tarnv1.GetShareHistor
 		}
 		out.Replicas = append(out.Replicas, source)
 	}
-	return out, nil
+	return out, s.addMemberStates(ctx, h.share, req, out)
 }
 
 // nameSnapshots marks the states that are users' snapshots.

@@ -51,14 +51,14 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 		return nil, nil, err
 	}
 	ofType, _, _ := newShare(who, &tarnv1.CreateShareRequest{}, kind) // the next call reports its errors
-	if refusal := raftfsm.NotForMirror(ofType, "share_type", "manage"); refusal != nil {
+	if refusal := v.CheckMethod("ManageShare", "share_type", ofType); refusal != nil {
 		return nil, nil, refusal
 	}
 	share, specs, err := newShare(who, create, kind)
 	if err != nil {
 		return nil, nil, err
 	}
-	if refusal := raftfsm.NotForMirror(share, "extra_specs", "manage"); refusal != nil {
+	if refusal := v.CheckMethod("ManageShare", "extra_specs", share); refusal != nil {
 		return nil, nil, refusal
 	}
 	if specs.DriverHandlesShareServers {
@@ -69,7 +69,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 			return nil, nil, err
 		}
 	}
-	share.InPlace, share.Path, share.Tree = req.GetInPlace(), req.GetPath(), req.GetTree()
+	share.InPlace, share.Path, share.Tree = req.GetInPlace(), req.GetPath(), withoutContainers(req.GetTree())
 	replica := &tarnv1.Replica{Id: newID(), ManagedFrom: req.GetDataset(), KeepsEarlier: !req.GetPruneEarlier()}
 	if req.GetTree().GetContainer() {
 		share.InPlace, share.Path, share.SizeGib, replica.ManagedFrom, replica.Container = false, "", 1, "", req.GetDataset()

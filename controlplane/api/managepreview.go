@@ -84,6 +84,9 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 		return nil, err
 	}
 	share, _ := v.Share(req.GetShareId())
+	if refusal := v.CheckMethod("ManageReplicaPreview", "share_id", share); refusal != nil {
+		return nil, refusal
+	}
 	question := &tarnv1.ManageQuestion{
 		Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: share.GetInPlace(), Path: share.GetPath(),
 		Tree: share.GetTree(),

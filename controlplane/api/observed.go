@@ -30,7 +30,7 @@ func (c *core) observation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, 
 	if raftfsm.Mirrored(share) {
 		owner = ""
 	}
-	for _, id := range raftfsm.Members(share) { // nothing heals while a brick is missing
+	for _, id := range raftfsm.Bricks(share) { // nothing heals while a brick is missing
 		if other, _ := v.Replica(id); r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
 			needed = append(needed, part{other.GetHostId(), "another replica of the share"})
 		}

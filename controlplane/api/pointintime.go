@@ -122,14 +122,15 @@ func planRevert(v *raftfsm.View, req *tarnv1.RevertShareRequest, find, whole fin
 	}
 	fencing := h.share.GetFencing()
 	switch active := h.replicas[0]; {
-	case req.GetExpectedGuid() != 0 && req.GetExpectedGuid() != state.GetGuid():
+	case req.GetExpectedGuid() != 0 && h.share.GetTree() == nil && req.GetExpectedGuid() != state.GetGuid():
 		return nil, &raftfsm.Error{Code: raftfsm.Aborted, Field: "expected_guid", Message: "the history has changed, and the newest state at that time is now the one of " +
 			stamp(state.GetTakenAt()) + "; look at it and try again"}
 	case active.failure != "":
 		return nil, gate.Refused("at", "the states of the active replica are unknown: %s", active.failure)
 	case !slices.Contains(state.GetReplicaIds(), fencing.GetOwnerReplicaId()):
+		holder, _ := v.Replica(state.GetReplicaIds()[0])
 		return nil, gate.Refused("at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
-			stamp(state.GetTakenAt()), state.GetReplicaIds()[0], readAdvice(h.share, state))
+			stamp(state.GetTakenAt()), v.Promotable(holder), readAdvice(h.share, state))
 	}
 	if err = checkNoLaterSnapshot(v, req.GetId(), whole, state); err == nil && len(state.GetReplicaIds()) < len(h.replicas) {
 		err = checkCopiesKeepHistory(whole, state)

@@ -106,7 +106,7 @@ func (s *replicas) checkTarget(target *tarnv1.Replica, force bool) error {
 		return gate.Refused("id", "the replica does not have the share's %s, so that the wrong people could use its files; nothing was stopped: `tarn replica show %s` says why",
 			strings.Join(seen.GetDifferingProperties(), ", "), target.GetId())
 	case s.sourceRolledBack(target):
-		return gate.Refused("id", "nothing was stopped: %s", reconcile.RollbackAdvice(target.GetId()))
+		return gate.Refused("id", "nothing was stopped: %s", reconcile.RollbackAdvice(s.State.View().Promotable(target)))
 	}
 	return nil
 }

@@ -48,6 +48,9 @@ func (s *replicas) PreviewPromotion(ctx context.Context, req *tarnv1.GetRequest)
 // promotionObstacle returns why a new promotion like req would be refused, or "".
 func (s *replicas) promotionObstacle(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) string {
 	req.Id, req.OpId = target.GetId(), newID()
+	if refusal := v.CheckMethod("PreviewPromotion", "id", share); refusal != nil {
+		return refusal.Message
+	}
 	if err := s.checkPromotion(v, who, share, target, req); err != nil {
 		return violationsOf(err)[0].GetRule()
 	}

@@ -17,7 +17,7 @@ import (
 
 func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share {
 	out := v.ExpandShare(s)
-	out.Members = int32(len(v.MembersOf(s)))
+	out.Members, out.Tree = int32(len(v.MembersOf(s))), withoutContainers(s.GetTree())
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
 		out.Host, out.ShareServerId, out.Path = "", "", ""
@@ -82,7 +82,7 @@ func copySummary(d *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
 	if d == nil {
 		return nil
 	}
-	return &tarnv1.DivergentCopy{Epoch: d.GetEpoch(), UsedBytes: d.GetUsedBytes(), CreatedAt: d.GetCreatedAt()}
+	return &tarnv1.DivergentCopy{Epoch: d.GetEpoch(), UsedBytes: d.GetUsedBytes(), CreatedAt: d.GetCreatedAt(), Reason: d.GetReason()}
 }
 
 // redactError replaces an error's message with a generic one, because the agent's text may name

@@ -64,7 +64,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 	}
 	if raftfsm.Mirrored(share) {
 		if req.GetFromDataset() != "" {
-			return nil, nil, raftfsm.NotForMirror(share, "from_dataset", "manage")
+			return nil, nil, v.CheckMethod("CreateReplica from_dataset", "from_dataset", share)
 		}
 		if refusal := v.CheckJoin(share, req.GetReplaces()); refusal != nil {
 			return nil, nil, refusal
@@ -90,6 +90,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		InPlace:          req.GetFromDataset() != "",
 		Active:           &schedule.PoolRef{HostID: active.GetHostId(), Pool: active.GetPool()},
 		Existing:         existingPlacements(siblings),
+		OnePath:          raftfsm.HasOnePath(share),
 		Unreachable:      v.Unreachable(share),
 	}, nil
 }

@@ -61,7 +61,7 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	if err != nil {
 		return nil, err
 	}
-	if refusal := raftfsm.NotForMirror(share, "id", "history"); refusal != nil {
+	if refusal := v.CheckMethod("GetShareRetention", "id", share); refusal != nil {
 		return nil, refusal
 	}
 	tried, err := gate.KeepOf(req.GetKeep())

@@ -33,10 +33,17 @@ func (s *shares) CreateShare(ctx context.Context, req *tarnv1.CreateShareRequest
 			asked.ShareNetworkId = req.GetShareNetwork()
 			return nil, nil, repeatedCreate("share", old, v.SameShare(old, asked, ""))
 		}
+		plan := planShare
 		if req.GetFromShareId() != "" {
-			return planClone(v, who, req, past)
+			plan = func(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest) (*raftv1.Command, *schedule.Request, error) {
+				return planClone(v, who, req, past)
+			}
 		}
-		return planShare(v, who, req)
+		cmd, place, err := plan(v, who, req)
+		if err == nil {
+			err = s.cloneGroup(ctx, v, req, cmd.GetCreateShare(), place)
+		}
+		return cmd, place, err
 	}))
 	return s.respond(who, made, err)
 }
@@ -277,9 +284,12 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 	who, past, whole := gate.From(ctx), s.finder(ctx, req.GetId(), req.GetAt()), s.finder(ctx, req.GetId(), nil)
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
-		_, err := who.Share(v, req.GetId())
+		share, err := who.Share(v, req.GetId())
 		if err == nil && req.GetAt() != nil {
 			verb, err = planRevert(v, req, past, whole)
+		}
+		if err == nil && req.GetAt() != nil && v.CommandVersion() >= raftfsm.Version9 {
+			verb.Members, err = s.planMemberReverts(ctx, v, share, req.GetAt())
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"iter"
 
@@ -38,7 +39,10 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 			return nil, err
 		}
 		if !share.GetSnapshotSupport() {
-			return nil, gate.Refused("share_id", "the share has no snapshot_support; an operator can give it that: tarn share set %s --spec snapshot_support=true", share.GetId())
+			return nil, gate.Refused("share_id", "the share has no snapshot_support; an operator can give it that: tarn share set %s --spec snapshot_support=true", cmp.Or(share.GetGroupId(), share.GetId()))
+		}
+		if err := checkGroupSnapshot(v, share); err != nil {
+			return nil, err
 		}
 		if asked.GetFromHistory() {
 			if err := planSnapshotOfState(asked, past); err != nil {

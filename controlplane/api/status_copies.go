@@ -57,6 +57,9 @@ func (t *tally) addNoCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
 	switch {
 	case len(copies) == 0 && raftfsm.Mirrored(s):
 		t.addProblem(f, "%s is unprotected: it has a single replica. Run `tarn replica create %s --wait` to make two more.", t.shareText(s), t.shareRef(s))
+	case len(copies) == 0 && raftfsm.IsMember(s):
+		f.command = "tarn group show " + s.GetGroupId()
+		t.addProblem(f, "%s has no copy: it gets one beside each copy of its group. Run `%s` to see them.", t.shareText(s), f.command)
 	case len(copies) == 0:
 		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))
 	case raftfsm.Mirrored(s):
@@ -81,6 +84,10 @@ func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, cop
 	}
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: since, command: "tarn replica create " + s.GetId() + " --wait"}
 	advice := fmt.Sprintf("Run `tarn replica create %s --wait`, or `tarn share set %[1]s --spec tarn:replicas=1` if it needs none", t.shareRef(s))
+	if raftfsm.IsMember(s) {
+		f.command = "tarn group show " + s.GetGroupId()
+		advice = "Run `" + f.command + "` to see why"
+	}
 	if len(copies) > 0 {
 		f.command, advice = "tarn replica show "+copies[0].GetId(), "Run `tarn replica show "+t.replicaRef(s, copies[0])+"` to see why the first transfer has stopped"
 	}

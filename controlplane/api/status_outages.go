@@ -51,7 +51,7 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 			t.addProblem(f, "%s does not fail over by itself: %s. See `tarn share show %s`.", t.shareText(s), ended(reason), t.shareRef(s))
 		}
 	default:
-		f.code = t.lastReport(owner).GetError().GetCode()
+		f.code, f.command = t.lastReport(owner).GetError().GetCode(), t.remedyFor(owner, f.command)
 		t.addProblem(f, "%s is not served%s: %s. See `tarn share show %s`.", t.shareText(s), outageDuration(why), ended(why.GetReason()), t.shareRef(s))
 	}
 }
@@ -86,7 +86,7 @@ func (t *tally) checkOutages() {
 	}
 }
 
-// cause says what is wrong with the host of an outage.
+// cause describes the fault of the host of an outage.
 func (o *outage) cause() string {
 	switch cause := o.why.GetCause(); {
 	case cause == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
@@ -106,7 +106,7 @@ func (o *outage) remedy() (advice, command string) {
 	case o.host == nil:
 		return "Ask the operator", "tarn share show " + o.first.GetId()
 	case o.why.GetCause() == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
-		return "Repair or import the pool, or run `" + command + "`", command
+		return "Repair or import the pool, or run `" + command + "`. If the pool has another name now, run `tarn setup --reclaim NEW --was OLD` on the host", command
 	case raftfsm.MayStand(o.first):
 		command = "tarn takeover --" + o.host.GetName() + "-is-off"
 		return "Start it, or make sure that it is off and run `" + command + "`", command

@@ -53,7 +53,7 @@ func (t *tally) checkShareStatus(s *tarnv1.Share) {
 	}
 	t.out.SharesError++
 	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
-	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, about: aboutShare(s), since: owner.GetError().GetSince(), command: "tarn share show " + s.GetId()},
+	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, about: aboutShare(s), since: owner.GetError().GetSince(), command: t.remedyFor(owner, "tarn share show "+s.GetId())},
 		"%s %s. Run `%s` to see why.", t.shareText(s), text, next)
 }
 
@@ -120,7 +120,7 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *
 	if !t.who.IsOperator() {
 		e = redactError(e)
 	}
-	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), since: e.GetSince(), command: "tarn replica show " + r.GetId(), code: e.GetCode()}
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), since: e.GetSince(), command: t.remedyFor(r, "tarn replica show "+r.GetId()), code: e.GetCode()}
 	verb := "reports an error"
 	switch {
 	case inError:
@@ -133,6 +133,14 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
 	t.addProblem(f, "%s %s: %s. See `tarn replica show %s`.", t.replicaText(s, r), verb, ended(cmp.Or(e.GetMessage(), "its host has given no cause")), t.replicaRef(s, r))
+}
+
+// remedyFor returns the command that ends a replica's error if there is one, and otherwise the given command.
+func (t *tally) remedyFor(r *tarnv1.Replica, otherwise string) string {
+	if t.lastReport(r).GetError().GetReceivedMarks() && t.who.IsOperator() {
+		return "tarn setup --reclaim " + display.ShellWord(r.GetPool())
+	}
+	return otherwise
 }
 
 // rootCause returns the kind of the host's or pool's problem that explains a replica's error, so that

@@ -22,6 +22,7 @@ const (
 
 // facts holds the input from which the assignments of one share's replicas are computed.
 type facts struct {
+	view  *raftfsm.View
 	share *tarnv1.Share
 	// group is the share of a member's group, and nil for other shares.
 	group    *tarnv1.Share
@@ -110,6 +111,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 	}
 	a.TargetName = targetName(f.share)
+	a.Reverting = f.share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING && f.view.CommandVersion() >= raftfsm.Version9
 	for _, former := range r.GetFormerKeeps() {
 		if former.GetKeptEarlier() {
 			a.KeepsEarlierUntil = former.GetUntil()
@@ -154,9 +156,11 @@ func (f *facts) fillGroup(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	a.GroupId, a.MemberName, a.Tree, a.NoQuota = f.share.GetGroupId(), f.share.GetMemberName(), f.share.GetTree(), true
 	a.Container, a.WantedDataset, a.SetAside = r.GetContainer(), r.GetWantedDataset(), r.GetReplaced()
 	if !raftfsm.IsMember(f.share) {
+		a.GroupReverting = f.view.GroupReverts(f.share)
 		return
 	}
-	if a.TargetName = ""; r.GetLaunchedAt() == nil {
+	a.GroupReplicaId, a.Paused = f.view.Promotable(r), a.GetRole() == tarnv1.Role_ROLE_ACTIVE && f.view.Paused(f.share)
+	if a.TargetName = ""; r.GetLaunchedAt() == nil && !isBeingCloned(f.share, r) {
 		a.ManagedFrom = r.GetDataset() // another tool may have made a copy of that name
 	}
 }

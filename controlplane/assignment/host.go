@@ -82,7 +82,7 @@ func Unassigned(view *raftfsm.View, dataset string) bool {
 
 func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 	f := &facts{
-		share: share, replicas: view.ReplicasOfShare(share.GetId()), host: view.Host,
+		view: view, share: share, replicas: view.ReplicasOfShare(share.GetId()), host: view.Host,
 		snapshots: slices.SortedFunc(view.SnapshotsOfShare(share.GetId()), older),
 		rules:     slices.SortedFunc(view.AccessRulesOfShare(share.GetId()), ruleOrder),
 		clone:     cloneSource(view, share),

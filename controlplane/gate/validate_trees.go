@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -13,6 +15,8 @@ import (
 const (
 	maxPatterns = 100
 	maxFound    = 200
+	// maxContainerBytes is twice the limit of agents.
+	maxContainerBytes = 128 << 10
 )
 
 // datasetOrRoot is dataset, but also accepts a whole pool as the root of a tree.
@@ -51,6 +55,9 @@ func (c *checker) survey(m *tarnv1.TreeSurvey) {
 		if names = append(names, d.GetName()); d.GetPath() != "" && !isMountpoint(d.GetPath()) {
 			c.fail("replicas.tree", "has a mountpoint that is no clean absolute path")
 		}
+	}
+	if proto.Size(&tarnv1.Tree{Containers: m.GetContainers()}) > maxContainerBytes {
+		c.fail("replicas.tree", "has containers of more than %d bytes", maxContainerBytes)
 	}
 	if len(m.GetFound()) > maxFound || slices.ContainsFunc(names, func(name string) bool { return len(name) > 255 || !isMountpoint("/"+name) }) {
 		c.fail("replicas.tree", "has too many datasets, or one without a relative name")

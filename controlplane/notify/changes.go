@@ -183,6 +183,9 @@ func failover(v *raftfsm.View, s *tarnv1.Share, rec *tarnv1.AuditRecord, loss *t
 	default:
 		text += ": writes after " + loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339) + " are lost"
 	}
+	if loss.GetMember() != "" {
+		text += " in its member " + quoted(loss.GetMember()) + ", which has lost most"
+	}
 	if n := len(loss.GetLostSnapshots()); n > 0 {
 		text += fmt.Sprintf(", and %d of the users' snapshots", n)
 	}

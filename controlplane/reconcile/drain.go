@@ -286,6 +286,7 @@ func (r *round) placementRequest(share *tarnv1.Share, leaving string) *schedule.
 	req := &schedule.Request{
 		SizeGiB: max(share.GetSizeGib(), share.GetPendingSizeGib()), ShareProto: share.GetShareProto(),
 		ExtraSpecs: share.GetExtraSpecs(), ReplicationType: share.GetReplicationType(), Unreachable: r.view.Unreachable(share),
+		OnePath: raftfsm.HasOnePath(share),
 	}
 	for _, rep := range r.view.ReplicasOfShare(share.GetId()) {
 		if rep.GetId() == share.GetFencing().GetOwnerReplicaId() {

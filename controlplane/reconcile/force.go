@@ -54,7 +54,7 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 func (r *round) takeOver(s *shareFacts, target *tarnv1.Replica) {
 	p := s.fencing.GetPreparing()
 	if o := r.objectionTo(s, p.GetConsent(), r.foresee(s, target).Loss); o != nil {
-		r.cancel(s, p.GetOpId(), target.GetId(), "it "+o.text, " "+o.advice(target.GetId(), ""))
+		r.cancel(s, p.GetOpId(), target.GetId(), "it "+o.text, " "+o.advice(r.view.Promotable(target), ""))
 		return
 	}
 	r.begin(s)
@@ -97,7 +97,7 @@ func (r *round) forceInstead(s *shareFacts) (done bool) {
 		return false
 	}
 	if o := r.objectionTo(s, f.GetConsent(), r.foresee(s, target).Loss); o != nil {
-		r.cancelStopped(s, "it "+o.text, " "+o.advice(target.GetId(), ""))
+		r.cancelStopped(s, "it "+o.text, " "+o.advice(r.view.Promotable(target), ""))
 		return true
 	}
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"path"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -26,7 +27,7 @@ func (s *shareFacts) survey() *tarnv1.TreeSurvey {
 // names of their copies depend on each other.
 func (r *round) followTree(group *shareFacts) {
 	survey := group.survey()
-	if survey == nil || !MayBeWritten(group.Share) || r.view.Leaves(group.Share) {
+	if survey == nil || !MayBeWritten(group.Share) || r.view.Leaves(group.Share) || r.view.GroupReverts(group.Share) || r.membersAreCloned(group) {
 		return
 	}
 	members := r.view.MembersOf(group.Share)
@@ -38,10 +39,20 @@ func (r *round) followTree(group *shareFacts) {
 			}
 		}
 	}
+	same := slices.EqualFunc(survey.GetContainers(), group.GetTree().GetContainers(), func(a, b *tarnv1.TreeContainer) bool { return proto.Equal(a, b) })
+	if !same && r.view.CommandVersion() >= raftfsm.Version9 {
+		c.Containers = survey.GetContainers()
+	}
 	if proto.Size(c) > 0 {
 		c.GroupId, c.Epoch = group.GetId(), group.fencing.GetEpoch()
 		r.propose(&raftv1.Command{Verb: &raftv1.Command_ChangeGroup{ChangeGroup: c}})
 	}
+}
+
+// membersAreCloned reports whether a group that is a clone still waits for the clones of its members.
+func (r *round) membersAreCloned(group *shareFacts) bool {
+	root := group.replica(group.owner())
+	return raftfsm.Cloned(group.Share) && root.GetLaunchedAt() == nil && r.uncopied(group, root) != nil
 }
 
 // changeMembers adds to c those findings of a survey that the state does not have yet.

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -229,9 +227,7 @@ func (r *round) foreseeAll(s *shareFacts, target *tarnv1.Replica) Forecast {
 			continue
 		}
 		out.Loss.LostSnapshots = append(out.Loss.LostSnapshots, own.Loss.GetLostSnapshots()...)
-		if own.Loss.GetKeptAge().AsDuration() > out.Loss.GetKeptAge().AsDuration() {
-			out.Loss.KeptAge = proto.CloneOf(own.Loss.GetKeptAge())
-		}
+		out.Loss = raftfsm.WorseLoss(out.Loss, own.Loss, m.Share)
 	}
 	return out
 }

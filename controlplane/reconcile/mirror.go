@@ -18,7 +18,7 @@ const noStep = raftv1.MirrorStep_MIRROR_STEP_UNSPECIFIED
 
 // stepMirror adds the next step of a writable share's mirror to the batch, if one is due.
 func (r *round) stepMirror(s *shareFacts) {
-	if len(raftfsm.Members(s.Share)) == 0 || raftfsm.Unsettled(s.Share) {
+	if len(raftfsm.Bricks(s.Share)) == 0 || raftfsm.Unsettled(s.Share) {
 		return
 	}
 	r.forgetEndedDrain(s)
@@ -53,7 +53,7 @@ func (r *round) brick(s *shareFacts, id string) *tarnv1.ReplicaReport {
 // replica. Their backlogs were counted after the last change of the mirror.
 func (r *round) witnesses(s *shareFacts) reports {
 	all := reports{}
-	for _, id := range raftfsm.Members(s.Share) {
+	for _, id := range raftfsm.Bricks(s.Share) {
 		if report := r.brick(s, id); report != nil && report.GetMirror().GetRevision() == s.GetMirror().GetRevision() {
 			all[id] = report
 		}
@@ -125,7 +125,7 @@ func (r *round) nextLeavingStep(s *shareFacts, seen reports) raftv1.MirrorStep {
 		return noStep
 	}
 	stays := raftfsm.InSlots(s.Share, raftfsm.SlotComplete)[0]
-	running := slices.DeleteFunc(raftfsm.Members(s.Share), func(id string) bool { return r.brick(s, id) == nil })
+	running := slices.DeleteFunc(raftfsm.Bricks(s.Share), func(id string) bool { return r.brick(s, id) == nil })
 	forced := s.replica(leaving[0]).GetForceDelete() && len(running) < raftfsm.MirrorSlots && seen.include(running)
 	switch {
 	case !forced && !seen.vouchFor(s, stays):
@@ -189,7 +189,7 @@ func (s *shareFacts) brickWorks(rep *tarnv1.Replica, report *tarnv1.ReplicaRepor
 // holdsBack reports whether the record of a deleted replica has to stay: the mirror still names it,
 // or its successor is not complete yet, so that a drain is not over.
 func (s *shareFacts) holdsBack(rep *tarnv1.Replica) bool {
-	named := raftfsm.SlotOf(s.Share, rep.GetId()) != nil || s.owner() == rep.GetId() && len(raftfsm.Members(s.Share)) > 0
+	named := raftfsm.SlotOf(s.Share, rep.GetId()) != nil || s.owner() == rep.GetId() && len(raftfsm.Bricks(s.Share)) > 0
 	return named || rep.GetReplaced() && len(raftfsm.InSlots(s.Share, raftfsm.SlotMarking, raftfsm.SlotFilling)) > 0
 }
 

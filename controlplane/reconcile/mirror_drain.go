@@ -63,7 +63,7 @@ func (r *round) nextMirrorMove(s *shareFacts, rep *tarnv1.Replica) (action sched
 // replacedSlot returns leaving if its successor takes its slot, and "" if the successor is added
 // beside it.
 func replacedSlot(share *tarnv1.Share, leaving string) string {
-	if len(raftfsm.Members(share)) > 1 {
+	if len(raftfsm.Bricks(share)) > 1 {
 		return leaving
 	}
 	return ""
@@ -72,7 +72,7 @@ func replacedSlot(share *tarnv1.Share, leaving string) string {
 // placeCompanion returns the place for the third replica of a writable share whose second goes to
 // place. It returns nil if the share needs none.
 func (r *round) placeCompanion(share *tarnv1.Share, place schedule.Placement) (*schedule.Placement, error) {
-	if len(raftfsm.Members(share)) != 1 {
+	if len(raftfsm.Bricks(share)) != 1 {
 		return nil, nil
 	}
 	third, err := schedule.Place(r.placementRequest(share, "").Beside(place), r.inventory())

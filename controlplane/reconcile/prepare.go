@@ -38,7 +38,7 @@ func (r *round) prepare(s *shareFacts) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "its target's host is silent", "")
 	case r.prepareForced(s, target):
 	case s.rolledBack(target):
-		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(target.GetId()), "")
+		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(r.view.Promotable(target)), "")
 	case s.guardsTree() && treeObstacle(s.survey()) != "":
 		r.cancel(s, p.GetOpId(), target.GetId(), treeObstacle(s.survey()), adviceOnTree)
 	case r.ready(s, target):

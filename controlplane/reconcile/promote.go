@@ -218,7 +218,7 @@ func (r *round) activate(s *shareFacts, head uint64) {
 
 // lossNotice returns the user message about the data that the promotion loses; nil if it loses none.
 func (r *round) lossNotice(s *shareFacts) *tarnv1.UserMessage {
-	l := s.fencing.GetLoss()
+	l := r.view.GroupLoss(s.Share)
 	if r.view.CommandVersion() < raftfsm.Version7 || l == nil || raftfsm.NothingLost(l) {
 		return nil
 	}

@@ -129,12 +129,12 @@ func (r *round) objection(s *shareFacts, loss *tarnv1.LossReport) string {
 		if o.wider == nil {
 			return "The failover " + o.text + ". It waits: cancel it and promote that replica, or delete the snapshot."
 		}
-		return "The failover " + o.text + ". It waits, and can be cancelled. " + o.advice(f.GetTargetReplicaId(), f.GetOpId())
+		return "The failover " + o.text + ". It waits, and can be cancelled. " + o.advice(r.view.Promotable(s.replica(f.GetTargetReplicaId())), f.GetOpId())
 	}
 	if awaitsSecond(f.GetSecond()) && !raftfsm.NothingLost(loss) {
 		return fmt.Sprintf("The failover would lose up to %s of changes and %d snapshots, to which two people have to agree. It waits, and can be cancelled. "+
 			"Somebody else agrees with: %s", r.lostTime(s, loss).Round(100*time.Millisecond), len(loss.GetLostSnapshots()),
-			Repetition(f.GetTargetReplicaId(), f.GetOpId(), f.GetConsent(), f.GetAttestation() != ""))
+			Repetition(r.view.Promotable(s.replica(f.GetTargetReplicaId())), f.GetOpId(), f.GetConsent(), f.GetAttestation() != ""))
 	}
 	return ""
 }

@@ -148,7 +148,7 @@ func (r *round) status(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Replic
 	well := s.isHealthy(rep, report)
 	switch rep.GetStatus() {
 	case tarnv1.Status_STATUS_CREATING, tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT, tarnv1.Status_STATUS_ERROR:
-		if well {
+		if well && !r.membersAreCloned(s) {
 			return tarnv1.Status_STATUS_AVAILABLE
 		}
 		if fatal(report) {

@@ -134,11 +134,19 @@ func (r *round) finishRootChange(s *shareFacts) {
 	}
 }
 
-// finishRevert completes a revert once the owner is ready under the current epoch. If a promotion
+// finishRevert completes a revert once the owner is ready under the current epoch, or cancels it. If a promotion
 // intervened, it warns the users, because the share may have the data from before the revert again.
 func (r *round) finishRevert(s *shareFacts) {
 	report := s.report(s.owner())
-	if s.GetResizeStatus() != tarnv1.Status_STATUS_REVERTING || s.fenced() || !report.GetReady() || report.GetObservedEpoch() != s.fencing.GetEpoch() {
+	switch {
+	case s.GetResizeStatus() != tarnv1.Status_STATUS_REVERTING || s.fenced():
+		return
+	case report.GetRefusedRevertEpoch() == s.fencing.GetEpoch() && r.view.CommandVersion() >= raftfsm.Version9:
+		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})
+		r.reportFailure(s, shareResource(s), actionRevert,
+			"The revert was cancelled, and the share is unchanged: its files stayed in use on its host. Stop the programs that use them, and revert again.")
+		return
+	case !report.GetReady() || report.GetObservedEpoch() != s.fencing.GetEpoch():
 		return
 	}
 	r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch()})

@@ -110,7 +110,7 @@ func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 		return Wait{}
 	case awaitsSecond(p.GetSecond()):
 		return Wait{tarnv1.WaitReason_WAIT_REASON_SECOND_PERSON,
-			"a second person to agree, who types: " + Repetition(target.GetId(), p.GetOpId(), p.GetConsent(), p.GetAttestation() != "")}
+			"a second person to agree, who types: " + Repetition(r.view.Promotable(target), p.GetOpId(), p.GetConsent(), p.GetAttestation() != "")}
 	case obstacle != noObstacle:
 		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target, which cannot take over: " + obstacleText[obstacle]}
 	case !r.ownerSilent(s):
@@ -118,7 +118,7 @@ func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 	case r.ownerPoolLost(s) && r.leaseProves(owner.GetHostId()):
 		return lastPoolLease
 	case r.needsAttestation(s, p.GetAttestation()):
-		return attestationWait(target.GetId(), p.GetOpId(), p.GetConsent())
+		return attestationWait(r.view.Promotable(target), p.GetOpId(), p.GetConsent())
 	}
 	return leaderBegins
 }

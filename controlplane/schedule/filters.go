@@ -181,15 +181,18 @@ func (s *search) onePerPool(e *poolEntry) string {
 	if s.onPool(e.host.GetId(), e.pool.GetName()) {
 		return "the share already has a replica on this pool"
 	}
+	if s.sharesHost(e) && s.OnePath {
+		return "the share already has a replica on this host, at the path that all its replicas have"
+	}
 	if s.sharesHost(e) {
 		return "the share already has a replica on this host, and a writable share needs three hosts"
 	}
 	return ""
 }
 
-// sharesHost reports whether a writable share has a replica on the pool's host.
+// sharesHost reports whether a share that needs different hosts has a replica on the pool's host.
 func (s *search) sharesHost(e *poolEntry) bool {
-	return s.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE && s.hostReplicas(e.host.GetId()) > 0
+	return (s.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE || s.OnePath && !e.host.GetOffsite()) && s.hostReplicas(e.host.GetId()) > 0
 }
 
 func (s *search) capabilities(e *poolEntry) string {

@@ -37,6 +37,8 @@ type Request struct {
 	OnlyHost string
 	// InPlace is true if the data are on the pool already, so that no free space is needed.
 	InPlace bool
+	// OnePath is true if all replicas are mounted at the same path, so that they need different hosts.
+	OnePath bool
 	// Active is the pool of the share's active replica. Set for further replicas.
 	Active *PoolRef
 	// Existing are the share's replicas, the active one included.

@@ -185,8 +185,11 @@ func previewRevert(v *visit) (*preview, error) {
 		return nil, err
 	}
 	i := slices.IndexFunc(h.GetStates(), func(s *tarnv1.HistoryState) bool {
-		return req.GetAt() != nil || s.GetSnapshotId() == req.GetSnapshotId()
+		return s.GetSnapshotId() == req.GetSnapshotId()
 	})
+	if req.GetAt() != nil {
+		i = len(h.GetStates()) - 1 // a group has one for each member
+	}
 	if i < 0 {
 		p.Obstacle = errorText(cmp.Or(err, errors.New("no host has reported that state")))
 		return p, nil

@@ -31,6 +31,7 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	if r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())
 	}
+	r.findInto(ctx, ask)
 	plan.Preview, err = r.preview(ctx, ask)
 	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {
 		return nil, refused("a host or a control-plane node cannot replicate a tree yet").next("upgrade tarn on both hosts and all control-plane nodes")
@@ -67,10 +68,22 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	if err := r.choosePool(found); err != nil {
 		return nil, err
 	}
-	err = r.placeCopy(ctx, ask)
+	err = r.placeCopy(ctx, ask, plan)
 	copied := plan.GetPreview().GetCopy()
 	r.req.PruneEarlier = copied != nil && copied.ExpiringSnapshots != nil
 	return plan, err
+}
+
+// findInto makes the dataset that --into names the existing copy, if it has snapshots. Errors are left to the plan.
+func (r *replication) findInto(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest) {
+	if r.req.GetInto() == "" || r.req.GetCopy() != "" || !r.inPlace {
+		return
+	}
+	ask = proto.CloneOf(ask)
+	ask.CopyHost, ask.NamedCopy, ask.OwnPaths = r.to.GetName(), r.req.GetInto(), r.req.GetOwnPaths()
+	if p, _ := r.api.Shares.ManageSharePreview(ctx, ask); p.GetCopy().GetSnapshots() > 0 {
+		r.req.Copy, r.req.Into = r.req.GetInto(), ""
+	}
 }
 
 const otherPlace = "--into DATASET names a new copy; with --own-paths the copy is mounted at its own mountpoint, also after a promotion"
@@ -78,7 +91,7 @@ const otherPlace = "--into DATASET names a new copy; with --own-paths the copy i
 func keepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()["in_place"] == "true" }
 
 // placeCopy names a new copy, and asks its host whether that name and the share's path are free.
-func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest) error {
+func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest, plan *tarnv1.ReplicatePlan) error {
 	switch {
 	case !r.inPlace && r.req.GetInto() != "":
 		return refused("%s cannot stay in place, so its copy cannot be named", r.req.GetDataset()).
@@ -87,11 +100,19 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 		return nil
 	}
 	_, below, _ := strings.Cut(r.req.GetDataset(), "/")
+	named := r.req.GetInto() != ""
 	r.req.Into = cmp.Or(r.req.GetInto(), path.Join(r.pool, below))
 	ask.CopyHost, ask.NewCopy, ask.OwnPaths, ask.KeepCopy = r.to.GetName(), r.req.GetInto(), r.req.GetOwnPaths(), ""
 	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
+	if p.GetCopy().GetObstacle() != "" && below == "" && !named { // root there has not handed its whole pool over, and need not
+		r.req.Into = path.Join(r.pool, r.from.GetName())
+		return r.placeCopy(ctx, ask, plan)
+	}
 	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" {
 		return refused("%s: %s", r.to.GetName(), obstacle).next("%s", otherPlace)
+	}
+	if p.GetCopy().GetContainer() { // the members' copies may exist
+		plan.Preview.Copy = &tarnv1.ManageFinding{ModifiedCount: p.GetCopy().GetModifiedCount()}
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -18,7 +19,7 @@ import (
 type replicaDivergent struct {
 	List  divergentList  `cmd:"" help:"List divergent copies: data that were set aside when the histories of replicas forked."`
 	Show  divergentShow  `cmd:"" help:"Show a divergent copy, its snapshots, and how to read it on its host."`
-	Purge divergentPurge `cmd:"" help:"Destroy a divergent copy permanently; operators only."`
+	Purge divergentPurge `cmd:"" help:"Destroy a divergent copy, or all those of a share or group, permanently; operators only."`
 }
 
 var copyView = view[*tarnv1.DivergentCopy]{
@@ -32,6 +33,8 @@ var copyView = view[*tarnv1.DivergentCopy]{
 		{"SINCE", func(c *tarnv1.DivergentCopy) string { return stampText(c.GetCreatedAt()) }},
 		{"HOST", (*tarnv1.DivergentCopy).GetHost},
 		{"STATE", copyStateText},
+		{"WAS", (*tarnv1.DivergentCopy).GetFormerDataset},
+		{"REASON", func(c *tarnv1.DivergentCopy) string { return enumText(c.GetReason()) }},
 	},
 }
 
@@ -112,7 +115,7 @@ func (c *divergentList) requests(ctx context.Context, a *app) ([]*tarnv1.ListDiv
 
 // copyArgs are the arguments that identify one divergent copy.
 type copyArgs struct {
-	Copy string `arg:"" help:"GUID of the divergent copy, from tarn replica divergent list."`
+	Copy string `arg:"" help:"GUID of the divergent copy, from tarn replica divergent list. purge also takes a share or group."`
 	Host string `help:"Name or id of the host. Needed if two hosts have a copy with this GUID." placeholder:"HOST"`
 }
 
@@ -144,6 +147,8 @@ var copyDetailView = view[*tarnv1.DivergentDetail]{
 		{"Used by it alone", func(d *tarnv1.DivergentDetail) string { return bytesText(d.GetCopy().GetUsedBytes()) }},
 		{"Host", func(d *tarnv1.DivergentDetail) string { return d.GetCopy().GetHost() }},
 		{"Dataset", func(d *tarnv1.DivergentDetail) string { return d.GetCopy().GetDataset() }},
+		{"Was", func(d *tarnv1.DivergentDetail) string { return d.GetCopy().GetFormerDataset() }},
+		{"Reason", func(d *tarnv1.DivergentDetail) string { return enumText(d.GetCopy().GetReason()) }},
 		{"Parted from", baseText},
 		{"Keeps", (*tarnv1.DivergentDetail).GetOrigin},
 		{"Snapshots", copySnapshotsText},
@@ -197,6 +202,11 @@ type divergentPurge struct {
 }
 
 func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) error {
+	if strings.Trim(c.Copy, "0123456789") != "" {
+		if s, err := a.share(ctx, c.Copy); err == nil {
+			return c.purgeAll(ctx, a, s)
+		}
+	}
 	guid, hostID, err := c.resolve(ctx, a)
 	if err != nil {
 		return err
@@ -217,6 +227,58 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 		return c.awaitPurged(ctx, a, found)
 	}
 	return copyView.printOne(a, a.stdout, found)
+}
+
+// purgesAtOnce is how many orders purgeAll leaves with the hosts; a host takes 64.
+const purgesAtOnce = 32
+
+// purgeAll destroys the divergent copies of a share, or of a group with its present and former members.
+func (c *divergentPurge) purgeAll(ctx context.Context, a *app, s *tarnv1.Share) error {
+	found, err := a.api.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{ShareId: s.GetId()})
+	hostID, unknown := optionalID(ctx, c.Host, func(ctx context.Context, ref string) (*tarnv1.Host, error) {
+		return a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: ref})
+	})
+	all := slices.DeleteFunc(found.GetDivergentCopies(), func(d *tarnv1.DivergentCopy) bool { return hostID != "" && d.GetHostId() != hostID })
+	if err = cmp.Or(err, unknown); err != nil {
+		return err
+	}
+	if len(all) == 0 {
+		fmt.Fprintf(a.stderr, "%s has no divergent copy\n", c.Copy)
+		return nil
+	}
+	if err := c.confirmAll(ctx, a, all); err != nil {
+		return err
+	}
+	for part := range slices.Chunk(all, purgesAtOnce) {
+		for _, d := range part {
+			if _, err := a.api.Replicas.PurgeDivergentCopy(ctx, &tarnv1.PurgeDivergentCopyRequest{Guid: d.GetGuid(), HostId: d.GetHostId(), Reason: c.Reason}); err != nil {
+				return err
+			}
+		}
+		for i := 0; i < len(part) && (c.Wait || len(all) > purgesAtOnce); i++ {
+			if err := c.awaitPurged(ctx, a, part[i]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// confirmAll prints the copies and, without --yes, has the user type the share's name again.
+func (c *divergentPurge) confirmAll(ctx context.Context, a *app, all []*tarnv1.DivergentCopy) error {
+	fmt.Fprintln(a.stderr, "This destroys these datasets for good, with all that was written in them and is nowhere else:")
+	for _, d := range all {
+		fmt.Fprintf(a.stderr, "  %s on %s, %s, put aside at %s\n", command.Printable(cmp.Or(d.GetFormerDataset(), d.GetDataset())), d.GetHost(), bytesText(d.GetUsedBytes()), stampText(d.GetCreatedAt()))
+	}
+	if c.Yes {
+		return nil
+	}
+	fmt.Fprintf(a.stderr, "Type %s to go on: ", c.Copy)
+	answer, err := a.ReadLine(ctx)
+	if err == nil && strings.TrimSpace(answer) != c.Copy {
+		return usage("nothing was purged").next("type the name when asked, or give --yes")
+	}
+	return err
 }
 
 // confirm prints the data that the purge destroys and, without --yes, has the user type the copy's

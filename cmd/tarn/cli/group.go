@@ -10,6 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
@@ -119,7 +121,9 @@ func printMemberLosses(w io.Writer, members []*tarnv1.Share) {
 		if len(losses) == 0 || m.GetTree().GetContainer() {
 			continue
 		}
-		if last := losses[len(losses)-1].GetReport(); last.GetEpochTo() == m.GetFencing().GetEpoch() {
+		if last := losses[len(losses)-1].GetReport(); last.GetMember() != "" {
+			fmt.Fprintf(w, "lost: %s has lost most\n", command.Printable(last.GetMember()))
+		} else if last.GetEpochTo() == m.GetFencing().GetEpoch() {
 			ages = append(ages, last.GetKeptAge().AsDuration())
 			fmt.Fprintf(w, "lost: %s goes on from its snapshot of %s, and lacks up to %s of writes\n",
 				command.Printable(m.GetName()), stampText(last.GetKeptCreatedAt()), command.ShortDuration(last.GetKeptAge().AsDuration()))
@@ -160,6 +164,21 @@ func (a *app) awaitMembers(ctx context.Context, flags waitFlags, id string) erro
 		served := s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED
 		return progress{done: served, text: "served: " + display.Served(s), fraction: -1}, err
 	})
+}
+
+// reportMemberStates prints to stderr which state was selected for each dataset of a group. state returns false for
+// a member that has none, and no time for a user's snapshot.
+func (a *app) reportMemberStates(ctx context.Context, group *tarnv1.Share, state func(*tarnv1.Share) (*timestamppb.Timestamp, bool)) error {
+	members, err := a.members(ctx, group)
+	for _, m := range members {
+		switch at, has := state(m); {
+		case !has:
+			fmt.Fprintf(a.stderr, "%s stays as it is: it was no member then\n", command.Printable(m.GetName()))
+		case at != nil && !m.GetTree().GetContainer():
+			fmt.Fprintf(a.stderr, "%s gets its state of %s\n", command.Printable(m.GetName()), localText(at))
+		}
+	}
+	return err
 }
 
 // printTreePlan prints the part of the plan of replicate -r that concerns the datasets below the root.

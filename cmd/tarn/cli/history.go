@@ -53,13 +53,17 @@ func historyView(h *tarnv1.ShareHistory) view[*tarnv1.HistoryState] {
 		}
 		return strings.Join(places, ", ")
 	}
-	return view[*tarnv1.HistoryState]{id: taken, list: []column[*tarnv1.HistoryState]{
+	list := []column[*tarnv1.HistoryState]{
 		{"TIME", taken},
 		{"CHANGED", func(s *tarnv1.HistoryState) string { return bytesText(s.GetChangedBytes()) }},
 		{"MADE BY", truncated(display.Maker)},
 		{"REPLICAS", holders},
 		{"IN .zfs/snapshot", (*tarnv1.HistoryState).GetName},
-	}}
+	}
+	if slices.ContainsFunc(h.GetStates(), func(s *tarnv1.HistoryState) bool { return s.GetMember() != "" }) {
+		list = slices.Insert(list, 1, column[*tarnv1.HistoryState]{"MEMBER", (*tarnv1.HistoryState).GetMember})
+	}
+	return view[*tarnv1.HistoryState]{id: taken, list: list}
 }
 
 // reportGaps prints to stderr which replicas' states are missing from the list. It returns an error if

@@ -119,7 +119,11 @@ func printLoss(w io.Writer, op *tarnv1.Promotion) {
 	if loss == nil || op.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
 		return
 	}
-	fmt.Fprintf(w, "kept: everything up to %s (snapshot %s)\n", stampText(loss.GetKeptCreatedAt()), guidText(loss.GetKeptGuid()))
+	from := "snapshot " + guidText(loss.GetKeptGuid())
+	if loss.GetMember() != "" {
+		from = "in " + command.Printable(loss.GetMember()) + ", the member that has lost most"
+	}
+	fmt.Fprintf(w, "kept: everything up to %s (%s)\n", stampText(loss.GetKeptCreatedAt()), from)
 	fmt.Fprintf(w, "lost: what was written after that; the old active was last heard of at %s, with %s in no snapshot\n",
 		stampText(loss.GetLastContact()), bytesText(loss.GetLastKnownDirtyBytes()))
 	for _, s := range loss.GetLostSnapshots() {

@@ -30,7 +30,7 @@ type replicateCmd struct {
 	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
 	Copy      string        `help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
-	Into      string        `help:"Full name for a new copy. Defaults to the dataset's name, below the copy's pool." placeholder:"DATASET"`
+	Into      string        `help:"Full name of the copy, which may exist. Defaults to the dataset's name, below the copy's pool." placeholder:"DATASET"`
 	OwnPaths  bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
 	Name      string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
 	Type      string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
@@ -100,9 +100,9 @@ func (a *app) replicateDataset(ctx context.Context, req *tarnv1.ReplicateDataset
 // share already.
 func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.ReplicateDatasetResponse, err error) {
 	own, unread := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
-	if c.Recursive && unread == nil && os.Geteuid() == 0 && cmp.Or(c.From, own.Name) == own.Name {
-		// Root's own command hands the tree over. If that fails, the plan names the remedy.
-		takeBack, _ := agent.HandTree(ctx, own.Defaults(), c.Dataset)
+	if unread == nil && os.Geteuid() == 0 && cmp.Or(c.From, own.Name) == own.Name {
+		// Root's own command hands the dataset over. If that fails, the plan names the remedy.
+		takeBack, _ := agent.Hand(ctx, own.Defaults(), c.Dataset, c.Recursive)
 		defer func() {
 			if answer.GetShare() == nil {
 				err = cmp.Or(err, takeBack())
@@ -235,6 +235,10 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", to)
 	default:
 		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", to)
+	}
+	if n := int(plan.GetPreview().GetCopy().GetModifiedCount()); n > 0 {
+		fmt.Fprintf(w, "  changed on %s since the last snapshot, perhaps only by a mount: %s\n", to, command.Plural(n, "dataset"))
+		fmt.Fprintf(w, "  those changes are kept as divergent copies, until `tarn replica divergent purge %s --reason WHY`\n", shellWord(req.GetName()))
 	}
 	if c.Recursive {
 		fmt.Fprintf(w, "  the copies are below %s, and are mounted only by a promotion\n", cmp.Or(req.GetInto(), req.GetCopy()))

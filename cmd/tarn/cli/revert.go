@@ -3,6 +3,11 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
@@ -40,7 +45,11 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	if s, err = api.Shares.RevertShare(ctx, req); err != nil {
 		return err
 	}
-	if lineage := s.GetFencing().GetLineage(); len(lineage) > 0 {
+	if lineage := s.GetFencing().GetLineage(); s.GetTree() != nil {
+		if err := a.reportMemberStates(ctx, s, func(m *tarnv1.Share) (*timestamppb.Timestamp, bool) { return revertedTo(m, s) }); err != nil {
+			return err
+		}
+	} else if len(lineage) > 0 {
 		a.reportChosenState(c.To, lineage[len(lineage)-1].GetBaseTakenAt())
 	}
 	if c.Wait {
@@ -67,6 +76,9 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 	for _, state := range h.GetStates() {
 		req.ExpectedGuid, target = state.GetGuid(), "its state of "+localText(state.GetTakenAt())
 	}
+	if len(h.GetStates()) > 1 {
+		target = fmt.Sprintf("the states of %d datasets; the newest is %s", len(h.GetStates()), strings.Replace(target, "its state ", "", 1))
+	}
 	return req, target, err
 }
 
@@ -76,11 +88,24 @@ func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarn
 	a.SetPending("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
 	a.held = blockingHost{share: s.GetId(), by: isActive}
 	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
-	if err == nil && end.GetFencing().GetEpoch() != s.GetFencing().GetEpoch() {
-		err = fail(exitFailure, "the revert was interrupted, and share %s may have the data from before", c.Share).
-			next("look at them, and repeat the command if it is so")
+	switch {
+	case err != nil:
+	case end.GetFencing().GetEpoch() != s.GetFencing().GetEpoch():
+		err = fail(exitFailure, "the revert was cancelled or interrupted, and share %s may have the data from before", c.Share).
+			next("`tarn message list --resource %s` says which; then repeat the command", s.GetId())
+	case s.GetGroupId() != "":
+		err = a.awaitMembers(ctx, c.waitFlags, s.GetGroupId())
 	}
 	return end, err
+}
+
+// revertedTo returns the time of the state to which a member went back with its group's last revert, if it did.
+func revertedTo(m, group *tarnv1.Share) (*timestamppb.Timestamp, bool) {
+	last := func(s *tarnv1.Share) *tarnv1.LineageEntry {
+		all := append([]*tarnv1.LineageEntry{nil}, s.GetFencing().GetLineage()...)
+		return all[len(all)-1]
+	}
+	return last(m).GetBaseTakenAt(), last(m).GetReverted() && proto.Equal(last(m).GetAt(), last(group).GetAt())
 }
 
 // snapshotOf returns the snapshot with the given name or id. A name is looked up in this share only,

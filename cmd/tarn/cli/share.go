@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
@@ -151,7 +153,11 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	a.reportChosenState(c.At, s.GetOrigin().GetTakenAt())
+	if s.GetTree() == nil {
+		a.reportChosenState(c.At, s.GetOrigin().GetTakenAt())
+	} else if err := a.reportMemberStates(ctx, s, func(m *tarnv1.Share) (*timestamppb.Timestamp, bool) { return m.GetOrigin().GetTakenAt(), true }); err != nil {
+		return err
+	}
 	if c.Wait {
 		a.SetPending("the share is made all the same", "`tarn share delete "+s.GetId()+"` takes it back")
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "share "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Shares.GetShare); err != nil {

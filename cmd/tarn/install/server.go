@@ -173,6 +173,29 @@ func SetKey(file, key, value string) error {
 	})
 }
 
+// RenamePool gives the [[pool]] table of former a new name, and drops a table that had this name.
+func RenamePool(file, former, pool string) error {
+	named := func(name string) *regexp.Regexp {
+		return regexp.MustCompile(`(?m)^[ \t]*name[ \t]*=[ \t]*["']` + regexp.QuoteMeta(name) + `["'].*$`)
+	}
+	lines := fmt.Sprintf("name = %q\nformer_name = %q", pool, former)
+	return edit(file, "give pool "+former+" "+strings.ReplaceAll(lines, "\n", " and "), func(text string) string {
+		tables := strings.Split(regexp.MustCompile(`(?m)^[ \t]*\[`).ReplaceAllString(text, "\x00$0"), "\x00")
+		isPool := func(name string) func(string) bool {
+			return func(t string) bool {
+				return strings.HasPrefix(strings.TrimSpace(t), "[[pool]]") && named(name).MatchString(t)
+			}
+		}
+		if !slices.ContainsFunc(tables, isPool(former)) {
+			return text
+		}
+		tables = slices.DeleteFunc(tables, isPool(pool))
+		i := slices.IndexFunc(tables, isPool(former))
+		tables[i] = named(former).ReplaceAllLiteralString(regexp.MustCompile(`(?m)^[ \t]*former_name\b.*\n?`).ReplaceAllString(tables[i], ""), lines)
+		return strings.Join(tables, "")
+	})
+}
+
 // Append adds a table to the end of a file.
 func Append(file, table string) error {
 	return edit(file, "add"+strings.ReplaceAll(table, "\n", " "), func(text string) string { return text + table })

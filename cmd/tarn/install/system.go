@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -92,6 +93,15 @@ func StopAll(ctx context.Context) error {
 // StopHelpers stops the root helper and the dead-man.
 func StopHelpers(ctx context.Context) error {
 	return Systemctl(ctx, "stop", "tarn-helper.service", "tarn-deadman.service")
+}
+
+// BoundUnits returns the loaded units that are bound to the targets of shares.
+func BoundUnits(ctx context.Context) []string {
+	out, err := output(ctx, toolTime, "systemctl", "show", "--value", "--property=BoundBy", "tarn-share@*.target")
+	if err != nil {
+		return nil
+	}
+	return slices.Compact(slices.Sorted(strings.FieldsSeq(out)))
 }
 
 // ImportedPools returns the names of this machine's pools; none without ZFS.

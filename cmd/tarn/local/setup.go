@@ -26,6 +26,8 @@ type SetupCmd struct {
 	Invite        bool     `xor:"mode" help:"Print the setup command for the next machine."`
 	Offsite       bool     `help:"With --invite: for a host that only keeps copies, may be away or behind NAT, and gets no rights. With --join: refuse any other token."`
 	Leave         bool     `xor:"mode" help:"Stop tarn on this machine and give every dataset its original name back. Copies become read-only. Needs no cluster."`
+	Reclaim       string   `xor:"mode" help:"Go on with the replicas on this pool, after zfs send -R has moved it to new disks or it has got another name." placeholder:"POOL"`
+	Was           string   `help:"With --reclaim: the name that the pool had." placeholder:"POOL"`
 	Returning     string   `help:"With --invite: the existing host that will rejoin." placeholder:"HOST"`
 	Lost          string   `help:"With --invite, after a takeover: declare that this server will never run again with its old state." placeholder:"NAME"`
 	Name          string   `help:"Name of this server. Defaults to its host name."`
@@ -68,6 +70,8 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 	switch {
 	case c.Leave:
 		return c.leave(ctx, a)
+	case c.Reclaim+c.Was != "":
+		return c.reclaim(ctx, a)
 	case c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks:
 		return c.addInterface(ctx, a)
 	case !install.IsSetUp():

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"tarn/agent"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -33,6 +35,12 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 	if err := c.agreeToLeave(ctx, a, pools, ending); err != nil {
 		return err
 	}
+	if d.agent != nil && !c.DryRun {
+		if announcement, err := agent.AnnounceDeparture(d.agent.Defaults(), ending != nil); err == nil { // otherwise the agent unmounts the datasets
+			defer announcement.Close() //nolint:errcheck // the lock ends with the process
+		}
+	}
+	bound := install.BoundUnits(ctx)
 	return c.runSteps(ctx, a, []step{
 		{"tell the cluster, if it answers", func(ctx context.Context) (err error) {
 			if ending, err = d.endShares(ctx, ending, served); err == nil {
@@ -45,7 +53,11 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 			return withDeparture(ctx, pools, func(d *agent.Departure) error {
 				defer printBricks(a.Stdout, d)
 				d.Follow(ending)
-				return d.Run(ctx)
+				if err := d.Run(ctx); err != nil {
+					return err
+				}
+				printRemains(a.Stdout, d, bound)
+				return nil
 			})
 		}},
 		{"rename the configuration to *.left; `apt purge tarn` removes the rest", retireConfig},
@@ -61,8 +73,8 @@ func (d daemons) askToLeave(ctx context.Context, served []string) *tarnv1.LeaveR
 	return plan
 }
 
-// endShares carries out the cluster's plan, if there is one. The agent stops first, since it would unmount a
-// share that has ended.
+// endShares carries out the cluster's plan, if there is one. The agent ends the shares as it stops;
+// the call here is for one that was not running, and for the answer.
 func (d daemons) endShares(ctx context.Context, plan *tarnv1.LeaveResponse, served []string) (*tarnv1.LeaveResponse, error) {
 	if plan == nil {
 		return nil, nil
@@ -143,7 +155,23 @@ func printDeparture(w io.Writer, d *agent.Departure) {
 	}
 }
 
-// printEnding says what becomes of the shares that are active on this host.
+// printRemains prints the things that leaving does not remove, and how to remove them.
+func printRemains(w io.Writer, d *agent.Departure, bound []string) {
+	for _, err := range d.Unmounted {
+		fmt.Fprintf(w, "not mounted: %s\n", command.Printable(err.Error()))
+	}
+	if len(bound) > 0 {
+		fmt.Fprintf(w, "remaining: the units that are bound to shares, which no longer start: %s\n", command.Printable(strings.Join(bound, ", ")))
+		fmt.Fprintln(w, "  take tarn-share@ out of their files, which `systemctl cat UNIT` shows, and enable them again")
+	}
+	for _, base := range d.Bases() {
+		pool := path.Dir(base)
+		fmt.Fprintf(w, "remaining: tarn's snapshots, which another tool can go on from. This destroys them:\n  zfs list -H -r -t snapshot -o name %s | grep -E '@tarn([.]|-final-)' | xargs -r -d '\\n' -n 1 zfs destroy\n", display.ShellWord(pool))
+		fmt.Fprintf(w, "remaining: %s, with the shares that tarn created and the divergent copies. Look at them with `zfs list -r %[1]s` before you destroy it\n", display.ShellWord(base))
+	}
+}
+
+// printEnding prints the fate of the shares that are active on this host.
 func printEnding(w io.Writer, d *agent.Departure, ending *tarnv1.LeaveResponse) {
 	if ending == nil && len(d.Served()) > 0 {
 		fmt.Fprintln(w, "no cluster can end this host's shares: if another server takes one over, both take writes, and what is written here stays here")

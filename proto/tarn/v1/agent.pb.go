@@ -677,8 +677,16 @@ type Assignment struct {
 	KeepsEarlier bool `protobuf:"varint,350,opt,name=keeps_earlier,json=keepsEarlier,proto3" json:"keeps_earlier,omitempty"`
 	// The end of the grace period after keeps_earlier.
 	KeepsEarlierUntil *timestamppb.Timestamp `protobuf:"bytes,351,opt,name=keeps_earlier_until,json=keepsEarlierUntil,proto3" json:"keeps_earlier_until,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The active replica has yet to complete a revert. Copies keep their data until then.
+	Reverting bool `protobuf:"varint,360,opt,name=reverting,proto3" json:"reverting,omitempty"`
+	// A dataset above this member is being reverted, so the member has to stay unmounted.
+	Paused bool `protobuf:"varint,361,opt,name=paused,proto3" json:"paused,omitempty"`
+	// For the share of a group: it or one of its members is being reverted.
+	GroupReverting bool `protobuf:"varint,362,opt,name=group_reverting,json=groupReverting,proto3" json:"group_reverting,omitempty"`
+	// For a member: the replica of its group's share on the same pool.
+	GroupReplicaId string `protobuf:"bytes,363,opt,name=group_replica_id,json=groupReplicaId,proto3" json:"group_replica_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
@@ -1031,6 +1039,34 @@ func (x *Assignment) GetKeepsEarlierUntil() *timestamppb.Timestamp {
 		return x.KeepsEarlierUntil
 	}
 	return nil
+}
+
+func (x *Assignment) GetReverting() bool {
+	if x != nil {
+		return x.Reverting
+	}
+	return false
+}
+
+func (x *Assignment) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *Assignment) GetGroupReverting() bool {
+	if x != nil {
+		return x.GroupReverting
+	}
+	return false
+}
+
+func (x *Assignment) GetGroupReplicaId() string {
+	if x != nil {
+		return x.GroupReplicaId
+	}
+	return ""
 }
 
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
@@ -2984,9 +3020,11 @@ type ReplicaReport struct {
 	// Set if the dataset of a replica in place was renamed, or the active one was given another mountpoint.
 	MovedTo *Place `protobuf:"bytes,320,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
 	// For the owner of a group's share.
-	Tree          *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tree *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
+	// The active replica could not be unmounted, and will not begin the revert of this epoch.
+	RefusedRevertEpoch uint64 `protobuf:"varint,360,opt,name=refused_revert_epoch,json=refusedRevertEpoch,proto3" json:"refused_revert_epoch,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ReplicaReport) Reset() {
@@ -3290,6 +3328,13 @@ func (x *ReplicaReport) GetTree() *TreeSurvey {
 		return x.Tree
 	}
 	return nil
+}
+
+func (x *ReplicaReport) GetRefusedRevertEpoch() uint64 {
+	if x != nil {
+		return x.RefusedRevertEpoch
+	}
+	return 0
 }
 
 // MirrorReport is one host's view of a writable share.
@@ -4390,7 +4435,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xf0\r\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xfd\x0e\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -4445,7 +4490,11 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0ewanted_dataset\x18\xce\x02 \x01(\tR\rwantedDataset\x12+\n" +
 	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x12$\n" +
 	"\rkeeps_earlier\x18\xde\x02 \x01(\bR\fkeepsEarlier\x12K\n" +
-	"\x13keeps_earlier_until\x18\xdf\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x11keepsEarlierUntil\"c\n" +
+	"\x13keeps_earlier_until\x18\xdf\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x11keepsEarlierUntil\x12\x1d\n" +
+	"\treverting\x18\xe8\x02 \x01(\bR\treverting\x12\x17\n" +
+	"\x06paused\x18\xe9\x02 \x01(\bR\x06paused\x12(\n" +
+	"\x0fgroup_reverting\x18\xea\x02 \x01(\bR\x0egroupReverting\x12)\n" +
+	"\x10group_replica_id\x18\xeb\x02 \x01(\tR\x0egroupReplicaId\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -4601,7 +4650,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x88\r\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xbb\r\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -4649,7 +4698,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\x12.\n" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\x12*\n" +
 	"\bmoved_to\x18\xc0\x02 \x01(\v2\x0e.tarn.v1.PlaceR\amovedTo\x12(\n" +
-	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\"\xe4\x01\n" +
+	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\x121\n" +
+	"\x14refused_revert_epoch\x18\xe8\x02 \x01(\x04R\x12refusedRevertEpoch\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +

@@ -1088,6 +1088,74 @@ func (RetentionReason) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
+// DivergentReason says why a dataset was put aside.
+type DivergentReason int32
+
+const (
+	DivergentReason_DIVERGENT_REASON_UNSPECIFIED DivergentReason = 0
+	// It was the active replica, and has writes that its successor lacks.
+	DivergentReason_DIVERGENT_REASON_FAILOVER DivergentReason = 1
+	// It has the states that a revert took back.
+	DivergentReason_DIVERGENT_REASON_REVERT DivergentReason = 2
+	// Its member was destroyed or excluded.
+	DivergentReason_DIVERGENT_REASON_LEFT_GROUP DivergentReason = 3
+	// A copy was changed on its host.
+	DivergentReason_DIVERGENT_REASON_MODIFIED DivergentReason = 4
+	// A copy has states that the active replica lacks.
+	DivergentReason_DIVERGENT_REASON_FORKED DivergentReason = 5
+	// Another replica has taken its place in a writable share.
+	DivergentReason_DIVERGENT_REASON_REPLACED DivergentReason = 6
+)
+
+// Enum value maps for DivergentReason.
+var (
+	DivergentReason_name = map[int32]string{
+		0: "DIVERGENT_REASON_UNSPECIFIED",
+		1: "DIVERGENT_REASON_FAILOVER",
+		2: "DIVERGENT_REASON_REVERT",
+		3: "DIVERGENT_REASON_LEFT_GROUP",
+		4: "DIVERGENT_REASON_MODIFIED",
+		5: "DIVERGENT_REASON_FORKED",
+		6: "DIVERGENT_REASON_REPLACED",
+	}
+	DivergentReason_value = map[string]int32{
+		"DIVERGENT_REASON_UNSPECIFIED": 0,
+		"DIVERGENT_REASON_FAILOVER":    1,
+		"DIVERGENT_REASON_REVERT":      2,
+		"DIVERGENT_REASON_LEFT_GROUP":  3,
+		"DIVERGENT_REASON_MODIFIED":    4,
+		"DIVERGENT_REASON_FORKED":      5,
+		"DIVERGENT_REASON_REPLACED":    6,
+	}
+)
+
+func (x DivergentReason) Enum() *DivergentReason {
+	p := new(DivergentReason)
+	*p = x
+	return p
+}
+
+func (x DivergentReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DivergentReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
+}
+
+func (DivergentReason) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[15]
+}
+
+func (x DivergentReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DivergentReason.Descriptor instead.
+func (DivergentReason) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+}
+
 type AccessLevel int32
 
 const (
@@ -1121,11 +1189,11 @@ func (x AccessLevel) String() string {
 }
 
 func (AccessLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
 }
 
 func (AccessLevel) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[15]
+	return &file_tarn_v1_types_proto_enumTypes[16]
 }
 
 func (x AccessLevel) Number() protoreflect.EnumNumber {
@@ -1134,7 +1202,7 @@ func (x AccessLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessLevel.Descriptor instead.
 func (AccessLevel) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 type AccessRuleState int32
@@ -1188,11 +1256,11 @@ func (x AccessRuleState) String() string {
 }
 
 func (AccessRuleState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
 }
 
 func (AccessRuleState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[16]
+	return &file_tarn_v1_types_proto_enumTypes[17]
 }
 
 func (x AccessRuleState) Number() protoreflect.EnumNumber {
@@ -1201,7 +1269,7 @@ func (x AccessRuleState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRuleState.Descriptor instead.
 func (AccessRuleState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 type AccessRulesStatus int32
@@ -1240,11 +1308,11 @@ func (x AccessRulesStatus) String() string {
 }
 
 func (AccessRulesStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
 }
 
 func (AccessRulesStatus) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[17]
+	return &file_tarn_v1_types_proto_enumTypes[18]
 }
 
 func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
@@ -1253,7 +1321,7 @@ func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRulesStatus.Descriptor instead.
 func (AccessRulesStatus) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 // Role tells a replica's agent how to treat the dataset.
@@ -1304,11 +1372,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[18]
+	return &file_tarn_v1_types_proto_enumTypes[19]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -1317,7 +1385,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 type HostState int32
@@ -1354,11 +1422,11 @@ func (x HostState) String() string {
 }
 
 func (HostState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
 }
 
 func (HostState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[19]
+	return &file_tarn_v1_types_proto_enumTypes[20]
 }
 
 func (x HostState) Number() protoreflect.EnumNumber {
@@ -1367,7 +1435,7 @@ func (x HostState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostState.Descriptor instead.
 func (HostState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 type HostAdminState int32
@@ -1408,11 +1476,11 @@ func (x HostAdminState) String() string {
 }
 
 func (HostAdminState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
 }
 
 func (HostAdminState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[20]
+	return &file_tarn_v1_types_proto_enumTypes[21]
 }
 
 func (x HostAdminState) Number() protoreflect.EnumNumber {
@@ -1421,7 +1489,7 @@ func (x HostAdminState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostAdminState.Descriptor instead.
 func (HostAdminState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 // FenceClass is the mechanism that enforces the end of a lease when the agent cannot.
@@ -1468,11 +1536,11 @@ func (x FenceClass) String() string {
 }
 
 func (FenceClass) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
 }
 
 func (FenceClass) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[21]
+	return &file_tarn_v1_types_proto_enumTypes[22]
 }
 
 func (x FenceClass) Number() protoreflect.EnumNumber {
@@ -1481,7 +1549,7 @@ func (x FenceClass) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FenceClass.Descriptor instead.
 func (FenceClass) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 // MissingProof is the proof that a forced promotion needs in addition to the silence of the owner's
@@ -1523,11 +1591,11 @@ func (x MissingProof) String() string {
 }
 
 func (MissingProof) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[23].Descriptor()
 }
 
 func (MissingProof) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[22]
+	return &file_tarn_v1_types_proto_enumTypes[23]
 }
 
 func (x MissingProof) Number() protoreflect.EnumNumber {
@@ -1536,7 +1604,7 @@ func (x MissingProof) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MissingProof.Descriptor instead.
 func (MissingProof) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 // LockAction is the action that a lock prevents.
@@ -1576,11 +1644,11 @@ func (x LockAction) String() string {
 }
 
 func (LockAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[23].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[24].Descriptor()
 }
 
 func (LockAction) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[23]
+	return &file_tarn_v1_types_proto_enumTypes[24]
 }
 
 func (x LockAction) Number() protoreflect.EnumNumber {
@@ -1589,7 +1657,7 @@ func (x LockAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LockAction.Descriptor instead.
 func (LockAction) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 // OnIsolation is an owner's behaviour while it cannot reach the control plane.
@@ -1631,11 +1699,11 @@ func (x OnIsolation) String() string {
 }
 
 func (OnIsolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[24].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[25].Descriptor()
 }
 
 func (OnIsolation) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[24]
+	return &file_tarn_v1_types_proto_enumTypes[25]
 }
 
 func (x OnIsolation) Number() protoreflect.EnumNumber {
@@ -1644,7 +1712,7 @@ func (x OnIsolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnIsolation.Descriptor instead.
 func (OnIsolation) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 type PromotionStepKind int32
@@ -1694,11 +1762,11 @@ func (x PromotionStepKind) String() string {
 }
 
 func (PromotionStepKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[25].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[26].Descriptor()
 }
 
 func (PromotionStepKind) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[25]
+	return &file_tarn_v1_types_proto_enumTypes[26]
 }
 
 func (x PromotionStepKind) Number() protoreflect.EnumNumber {
@@ -1707,7 +1775,7 @@ func (x PromotionStepKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromotionStepKind.Descriptor instead.
 func (PromotionStepKind) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 type PromotionOutcome int32
@@ -1748,11 +1816,11 @@ func (x PromotionOutcome) String() string {
 }
 
 func (PromotionOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[26].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[27].Descriptor()
 }
 
 func (PromotionOutcome) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[26]
+	return &file_tarn_v1_types_proto_enumTypes[27]
 }
 
 func (x PromotionOutcome) Number() protoreflect.EnumNumber {
@@ -1761,7 +1829,7 @@ func (x PromotionOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromotionOutcome.Descriptor instead.
 func (PromotionOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 type HeldOrderKind int32
@@ -1807,11 +1875,11 @@ func (x HeldOrderKind) String() string {
 }
 
 func (HeldOrderKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[27].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[28].Descriptor()
 }
 
 func (HeldOrderKind) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[27]
+	return &file_tarn_v1_types_proto_enumTypes[28]
 }
 
 func (x HeldOrderKind) Number() protoreflect.EnumNumber {
@@ -1820,7 +1888,7 @@ func (x HeldOrderKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HeldOrderKind.Descriptor instead.
 func (HeldOrderKind) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 // ShareType is a named set of extra specs that the scheduler and the share follow.
@@ -2865,7 +2933,9 @@ type HistoryState struct {
 	SnapshotId   string `protobuf:"bytes,6,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
 	SnapshotName string `protobuf:"bytes,7,opt,name=snapshot_name,json=snapshotName,proto3" json:"snapshot_name,omitempty"`
 	// Replicas that have it, the active one first.
-	ReplicaIds    []string `protobuf:"bytes,8,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	ReplicaIds []string `protobuf:"bytes,8,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	// For a group: the name of the member's share. Empty for a state of the root.
+	Member        string `protobuf:"bytes,360,opt,name=member,proto3" json:"member,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2954,6 +3024,13 @@ func (x *HistoryState) GetReplicaIds() []string {
 		return x.ReplicaIds
 	}
 	return nil
+}
+
+func (x *HistoryState) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
 }
 
 // Serving is the leader's view of whether a share is served to clients.
@@ -3093,8 +3170,10 @@ type Fencing struct {
 	IsolationChanges uint64 `protobuf:"varint,241,opt,name=isolation_changes,json=isolationChanges,proto3" json:"isolation_changes,omitempty"`
 	// The off-site replica from which the owner is being filled. Meanwhile the share takes no writes.
 	RecoveringFrom string `protobuf:"bytes,340,opt,name=recovering_from,json=recoveringFrom,proto3" json:"recovering_from,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The value of fsid_epoch before the last revert, which gets it back if it is cancelled.
+	FormerFsidEpoch uint64 `protobuf:"varint,360,opt,name=former_fsid_epoch,json=formerFsidEpoch,proto3" json:"former_fsid_epoch,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Fencing) Reset() {
@@ -3328,6 +3407,13 @@ func (x *Fencing) GetRecoveringFrom() string {
 		return x.RecoveringFrom
 	}
 	return ""
+}
+
+func (x *Fencing) GetFormerFsidEpoch() uint64 {
+	if x != nil {
+		return x.FormerFsidEpoch
+	}
+	return 0
 }
 
 // UnknownReplica is a dataset that is marked as a replica but belongs to no replica of its host. It
@@ -3952,7 +4038,9 @@ type LossReport struct {
 	LastKnownDirtyBytes int64                  `protobuf:"varint,7,opt,name=last_known_dirty_bytes,json=lastKnownDirtyBytes,proto3" json:"last_known_dirty_bytes,omitempty"`
 	LastContact         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
 	// "exact" only when the former owner's final state was known, else "at_least".
-	Bound         string `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`
+	Bound string `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`
+	// For a group: the member that has lost most, whose times these are. Empty if that is the root.
+	Member        string `protobuf:"bytes,360,opt,name=member,proto3" json:"member,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4046,6 +4134,13 @@ func (x *LossReport) GetLastContact() *timestamppb.Timestamp {
 func (x *LossReport) GetBound() string {
 	if x != nil {
 		return x.Bound
+	}
+	return ""
+}
+
+func (x *LossReport) GetMember() string {
+	if x != nil {
+		return x.Member
 	}
 	return ""
 }
@@ -5044,7 +5139,9 @@ type ReplicaError struct {
 	Message string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	Since   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
 	// The agent retries automatically.
-	Retrying      bool `protobuf:"varint,4,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	Retrying bool `protobuf:"varint,4,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// The dataset under the replica's name is a copy of it that zfs send has made with its properties.
+	ReceivedMarks bool `protobuf:"varint,360,opt,name=received_marks,json=receivedMarks,proto3" json:"received_marks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5103,6 +5200,13 @@ func (x *ReplicaError) GetSince() *timestamppb.Timestamp {
 func (x *ReplicaError) GetRetrying() bool {
 	if x != nil {
 		return x.Retrying
+	}
+	return false
+}
+
+func (x *ReplicaError) GetReceivedMarks() bool {
+	if x != nil {
+		return x.ReceivedMarks
 	}
 	return false
 }
@@ -5511,7 +5615,12 @@ type DivergentCopy struct {
 	// Its replica is not on that host any more.
 	Orphaned bool `protobuf:"varint,42,opt,name=orphaned,proto3" json:"orphaned,omitempty"`
 	// Set if a purge has been ordered and the host has not carried it out yet.
-	Purge         *PurgeOrder `protobuf:"bytes,43,opt,name=purge,proto3" json:"purge,omitempty"`
+	Purge *PurgeOrder `protobuf:"bytes,43,opt,name=purge,proto3" json:"purge,omitempty"`
+	// The name of the dataset before it was put aside; operators only. Older releases did not record it.
+	FormerDataset string          `protobuf:"bytes,360,opt,name=former_dataset,json=formerDataset,proto3" json:"former_dataset,omitempty"`
+	Reason        DivergentReason `protobuf:"varint,361,opt,name=reason,proto3,enum=tarn.v1.DivergentReason" json:"reason,omitempty"`
+	// The group to which its share belongs, or belonged.
+	GroupId       string `protobuf:"bytes,362,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5628,6 +5737,27 @@ func (x *DivergentCopy) GetPurge() *PurgeOrder {
 		return x.Purge
 	}
 	return nil
+}
+
+func (x *DivergentCopy) GetFormerDataset() string {
+	if x != nil {
+		return x.FormerDataset
+	}
+	return ""
+}
+
+func (x *DivergentCopy) GetReason() DivergentReason {
+	if x != nil {
+		return x.Reason
+	}
+	return DivergentReason_DIVERGENT_REASON_UNSPECIFIED
+}
+
+func (x *DivergentCopy) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
 }
 
 // PurgeOrder is an operator's decision that a divergent copy may be destroyed. It
@@ -5970,6 +6100,8 @@ type ManageFinding struct {
 	// The datasets above it, or in its tree, whose quota counts snapshots; at most 10 of quota_count.
 	QuotaDatasets []string `protobuf:"bytes,351,rep,name=quota_datasets,json=quotaDatasets,proto3" json:"quota_datasets,omitempty"`
 	QuotaCount    int32    `protobuf:"varint,352,opt,name=quota_count,json=quotaCount,proto3" json:"quota_count,omitempty"`
+	// For an existing copy: the number of its datasets that were changed after their newest snapshot.
+	ModifiedCount int32 `protobuf:"varint,360,opt,name=modified_count,json=modifiedCount,proto3" json:"modified_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6161,6 +6293,13 @@ func (x *ManageFinding) GetQuotaDatasets() []string {
 func (x *ManageFinding) GetQuotaCount() int32 {
 	if x != nil {
 		return x.QuotaCount
+	}
+	return 0
+}
+
+func (x *ManageFinding) GetModifiedCount() int32 {
+	if x != nil {
+		return x.ModifiedCount
 	}
 	return 0
 }
@@ -7546,7 +7685,9 @@ type Pool struct {
 	ProvisionedCapacityGib float64 `protobuf:"fixed64,40,opt,name=provisioned_capacity_gib,json=provisionedCapacityGib,proto3" json:"provisioned_capacity_gib,omitempty"`
 	AllocatedCapacityGib   float64 `protobuf:"fixed64,41,opt,name=allocated_capacity_gib,json=allocatedCapacityGib,proto3" json:"allocated_capacity_gib,omitempty"`
 	// host@backend#pool.
-	FullName      string `protobuf:"bytes,42,opt,name=full_name,json=fullName,proto3" json:"full_name,omitempty"`
+	FullName string `protobuf:"bytes,42,opt,name=full_name,json=fullName,proto3" json:"full_name,omitempty"`
+	// The name that the pool had on this host. Its replicas get the new one.
+	FormerName    string `protobuf:"bytes,360,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7689,6 +7830,13 @@ func (x *Pool) GetAllocatedCapacityGib() float64 {
 func (x *Pool) GetFullName() string {
 	if x != nil {
 		return x.FullName
+	}
+	return ""
+}
+
+func (x *Pool) GetFormerName() string {
+	if x != nil {
+		return x.FormerName
 	}
 	return ""
 }
@@ -9385,7 +9533,9 @@ type Tree struct {
 	// The root of the tree holds no files. The group's share is then an empty dataset of tarn's.
 	Container bool `protobuf:"varint,2,opt,name=container,proto3" json:"container,omitempty"`
 	// Each replica of a member is mounted at its own mountpoint.
-	OwnPaths      bool `protobuf:"varint,3,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
+	OwnPaths bool `protobuf:"varint,3,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
+	// For agents: the containers, as the owner last reported them.
+	Containers    []*TreeContainer `protobuf:"bytes,360,rep,name=containers,proto3" json:"containers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9441,6 +9591,77 @@ func (x *Tree) GetOwnPaths() bool {
 	return false
 }
 
+func (x *Tree) GetContainers() []*TreeContainer {
+	if x != nil {
+		return x.Containers
+	}
+	return nil
+}
+
+// TreeContainer is a dataset that has no files, and passes its mountpoint and properties on to new members.
+type TreeContainer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Relative to the root; empty for the root itself.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A directory, or none. Empty if the copies keep their own.
+	Mountpoint string `protobuf:"bytes,2,opt,name=mountpoint,proto3" json:"mountpoint,omitempty"`
+	// The replicated properties that do not have their defaults.
+	Properties    map[string]string `protobuf:"bytes,3,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeContainer) Reset() {
+	*x = TreeContainer{}
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeContainer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeContainer) ProtoMessage() {}
+
+func (x *TreeContainer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
+func (*TreeContainer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *TreeContainer) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TreeContainer) GetMountpoint() string {
+	if x != nil {
+		return x.Mountpoint
+	}
+	return ""
+}
+
+func (x *TreeContainer) GetProperties() map[string]string {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
 // TreeSurvey compares the datasets of a tree with the members of its group, from one listing.
 type TreeSurvey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9460,14 +9681,16 @@ type TreeSurvey struct {
 	CloneCount int32 `protobuf:"varint,8,opt,name=clone_count,json=cloneCount,proto3" json:"clone_count,omitempty"`
 	CloneBytes int64 `protobuf:"varint,9,opt,name=clone_bytes,json=cloneBytes,proto3" json:"clone_bytes,omitempty"`
 	// The promotion whose demotion was complete before the listing.
-	OpId          string `protobuf:"bytes,10,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	OpId string `protobuf:"bytes,10,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	// The first 100 containers.
+	Containers    []*TreeContainer `protobuf:"bytes,360,rep,name=containers,proto3" json:"containers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9479,7 +9702,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9492,7 +9715,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -9565,6 +9788,13 @@ func (x *TreeSurvey) GetOpId() string {
 	return ""
 }
 
+func (x *TreeSurvey) GetContainers() []*TreeContainer {
+	if x != nil {
+		return x.Containers
+	}
+	return nil
+}
+
 // TreeDataset is a dataset below the root of a tree.
 type TreeDataset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9578,7 +9808,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9590,7 +9820,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9603,7 +9833,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -9644,7 +9874,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9656,7 +9886,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9669,7 +9899,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -9719,7 +9949,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9731,7 +9961,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9744,7 +9974,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -9924,7 +10154,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x1f\n" +
 	"\vkept_states\x18\x04 \x01(\x05R\n" +
 	"keptStates\x12&\n" +
-	"\x0ewaiting_states\x18\xde\x02 \x01(\x05R\rwaitingStates\"\xa4\x02\n" +
+	"\x0ewaiting_states\x18\xde\x02 \x01(\x05R\rwaitingStates\"\xbd\x02\n" +
 	"\fHistoryState\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
@@ -9935,12 +10165,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"snapshotId\x12#\n" +
 	"\rsnapshot_name\x18\a \x01(\tR\fsnapshotName\x12\x1f\n" +
 	"\vreplica_ids\x18\b \x03(\tR\n" +
-	"replicaIds\"\xad\x01\n" +
+	"replicaIds\x12\x17\n" +
+	"\x06member\x18\xe8\x02 \x01(\tR\x06member\"\xad\x01\n" +
 	"\aServing\x12+\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.tarn.v1.ServingStateR\x05state\x12+\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x15.tarn.v1.ServingCauseR\x05cause\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xcc\t\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xf9\t\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x15.tarn.v1.FencingPhaseR\x05phase\x12(\n" +
@@ -9976,7 +10207,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05right\x18( \x01(\v2\x13.tarn.v1.WriteRightR\x05right\x128\n" +
 	"\fon_isolation\x18\xf0\x01 \x01(\x0e2\x14.tarn.v1.OnIsolationR\vonIsolation\x12,\n" +
 	"\x11isolation_changes\x18\xf1\x01 \x01(\x04R\x10isolationChanges\x12(\n" +
-	"\x0frecovering_from\x18\xd4\x02 \x01(\tR\x0erecoveringFrom\"\xfa\x02\n" +
+	"\x0frecovering_from\x18\xd4\x02 \x01(\tR\x0erecoveringFrom\x12+\n" +
+	"\x11former_fsid_epoch\x18\xe8\x02 \x01(\x04R\x0fformerFsidEpoch\"\xfa\x02\n" +
 	"\x0eUnknownReplica\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -10035,7 +10267,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
 	"\thead_guid\x18\x03 \x01(\x06R\bheadGuid\x12\x1d\n" +
 	"\n" +
-	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xa5\x03\n" +
+	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xbe\x03\n" +
 	"\n" +
 	"LossReport\x12\x1d\n" +
 	"\n" +
@@ -10047,7 +10279,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0elost_snapshots\x18\x06 \x03(\v2\x15.tarn.v1.LostSnapshotR\rlostSnapshots\x123\n" +
 	"\x16last_known_dirty_bytes\x18\a \x01(\x03R\x13lastKnownDirtyBytes\x12=\n" +
 	"\flast_contact\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\vlastContact\x12\x14\n" +
-	"\x05bound\x18\t \x01(\tR\x05bound\"\xd5\x01\n" +
+	"\x05bound\x18\t \x01(\tR\x05bound\x12\x17\n" +
+	"\x06member\x18\xe8\x02 \x01(\tR\x06member\"\xd5\x01\n" +
 	"\x04Loss\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12+\n" +
 	"\x06report\x18\x02 \x01(\v2\x13.tarn.v1.LossReportR\x06report\x12\x1d\n" +
@@ -10161,12 +10394,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"done_bytes\x18\x05 \x01(\x03R\tdoneBytes\x12(\n" +
 	"\x10bytes_per_second\x18\x06 \x01(\x01R\x0ebytesPerSecond\x12+\n" +
 	"\x03eta\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03eta\x123\n" +
-	"\aelapsed\x18\b \x01(\v2\x19.google.protobuf.DurationR\aelapsed\"\xa5\x01\n" +
+	"\aelapsed\x18\b \x01(\v2\x19.google.protobuf.DurationR\aelapsed\"\xcd\x01\n" +
 	"\fReplicaError\x12-\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x19.tarn.v1.ReplicaErrorCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
-	"\bretrying\x18\x04 \x01(\bR\bretrying\"\xb6\x01\n" +
+	"\bretrying\x18\x04 \x01(\bR\bretrying\x12&\n" +
+	"\x0ereceived_marks\x18\xe8\x02 \x01(\bR\rreceivedMarks\"\xb6\x01\n" +
 	"\n" +
 	"KeepPolicy\x12'\n" +
 	"\x05rules\x18\x01 \x03(\v2\x11.tarn.v1.KeepRuleR\x05rules\x12\x16\n" +
@@ -10197,7 +10431,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"freedBytes\x12:\n" +
 	"\vlast_run_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tlastRunAt\x12\x19\n" +
 	"\amembers\x18\xde\x02 \x01(\x05R\amembers\x12*\n" +
-	"\x10member_snapshots\x18\xdf\x02 \x01(\x05R\x0fmemberSnapshots\"\xf8\x02\n" +
+	"\x10member_snapshots\x18\xdf\x02 \x01(\x05R\x0fmemberSnapshots\"\xef\x03\n" +
 	"\rDivergentCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1d\n" +
@@ -10213,7 +10447,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\ahost_id\x18( \x01(\tR\x06hostId\x12\x12\n" +
 	"\x04host\x18) \x01(\tR\x04host\x12\x1a\n" +
 	"\borphaned\x18* \x01(\bR\borphaned\x12)\n" +
-	"\x05purge\x18+ \x01(\v2\x13.tarn.v1.PurgeOrderR\x05purge\"\xeb\x02\n" +
+	"\x05purge\x18+ \x01(\v2\x13.tarn.v1.PurgeOrderR\x05purge\x12&\n" +
+	"\x0eformer_dataset\x18\xe8\x02 \x01(\tR\rformerDataset\x121\n" +
+	"\x06reason\x18\xe9\x02 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x06reason\x12\x1a\n" +
+	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\"\xeb\x02\n" +
 	"\n" +
 	"PurgeOrder\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
@@ -10242,7 +10479,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xbf\x06\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xe7\x06\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -10271,7 +10508,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x12expiring_snapshots\x18\xde\x02 \x01(\x05H\x00R\x11expiringSnapshots\x88\x01\x01\x12&\n" +
 	"\x0equota_datasets\x18\xdf\x02 \x03(\tR\rquotaDatasets\x12 \n" +
 	"\vquota_count\x18\xe0\x02 \x01(\x05R\n" +
-	"quotaCountB\x15\n" +
+	"quotaCount\x12&\n" +
+	"\x0emodified_count\x18\xe8\x02 \x01(\x05R\rmodifiedCountB\x15\n" +
 	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -10436,7 +10674,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"configured\x18\x03 \x01(\tR\n" +
 	"configured\x12\x14\n" +
-	"\x05first\x18\x04 \x01(\tR\x05first\"\x9f\x06\n" +
+	"\x05first\x18\x04 \x01(\tR\x05first\"\xc1\x06\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\tR\x04guid\x12-\n" +
@@ -10454,7 +10692,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x11availability_zone\x18\x8c\x01 \x01(\tR\x10availabilityZone\x128\n" +
 	"\x18provisioned_capacity_gib\x18( \x01(\x01R\x16provisionedCapacityGib\x124\n" +
 	"\x16allocated_capacity_gib\x18) \x01(\x01R\x14allocatedCapacityGib\x12\x1b\n" +
-	"\tfull_name\x18* \x01(\tR\bfullName\x1a?\n" +
+	"\tfull_name\x18* \x01(\tR\bfullName\x12 \n" +
+	"\vformer_name\x18\xe8\x02 \x01(\tR\n" +
+	"formerName\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"w\n" +
@@ -10629,11 +10869,25 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"started_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\x1e\n" +
 	"\bNextStep\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04text\"[\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\"\x94\x01\n" +
 	"\x04Tree\x12\x18\n" +
 	"\aexclude\x18\x01 \x03(\tR\aexclude\x12\x1c\n" +
 	"\tcontainer\x18\x02 \x01(\bR\tcontainer\x12\x1b\n" +
-	"\town_paths\x18\x03 \x01(\bR\bownPaths\"\xb2\x03\n" +
+	"\town_paths\x18\x03 \x01(\bR\bownPaths\x127\n" +
+	"\n" +
+	"containers\x18\xe8\x02 \x03(\v2\x16.tarn.v1.TreeContainerR\n" +
+	"containers\"\xca\x01\n" +
+	"\rTreeContainer\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"mountpoint\x18\x02 \x01(\tR\n" +
+	"mountpoint\x12F\n" +
+	"\n" +
+	"properties\x18\x03 \x03(\v2&.tarn.v1.TreeContainer.PropertiesEntryR\n" +
+	"properties\x1a=\n" +
+	"\x0fPropertiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x03\n" +
 	"\n" +
 	"TreeSurvey\x12*\n" +
 	"\x05found\x18\x01 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12:\n" +
@@ -10649,7 +10903,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vclone_bytes\x18\t \x01(\x03R\n" +
 	"cloneBytes\x12\x13\n" +
 	"\x05op_id\x18\n" +
-	" \x01(\tR\x04opId\x1a:\n" +
+	" \x01(\tR\x04opId\x127\n" +
+	"\n" +
+	"containers\x18\xe8\x02 \x03(\v2\x16.tarn.v1.TreeContainerR\n" +
+	"containers\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
@@ -10822,7 +11079,15 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x18RETENTION_REASON_AWAITED\x10\f\x12\x1e\n" +
 	"\x1aRETENTION_REASON_HOLD_TIME\x10\r\x12\"\n" +
 	"\x1eRETENTION_REASON_FORMER_POLICY\x10\x0e\x12\x1c\n" +
-	"\x18RETENTION_REASON_EARLIER\x10\x0f*U\n" +
+	"\x18RETENTION_REASON_EARLIER\x10\x0f*\xeb\x01\n" +
+	"\x0fDivergentReason\x12 \n" +
+	"\x1cDIVERGENT_REASON_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19DIVERGENT_REASON_FAILOVER\x10\x01\x12\x1b\n" +
+	"\x17DIVERGENT_REASON_REVERT\x10\x02\x12\x1f\n" +
+	"\x1bDIVERGENT_REASON_LEFT_GROUP\x10\x03\x12\x1d\n" +
+	"\x19DIVERGENT_REASON_MODIFIED\x10\x04\x12\x1b\n" +
+	"\x17DIVERGENT_REASON_FORKED\x10\x05\x12\x1d\n" +
+	"\x19DIVERGENT_REASON_REPLACED\x10\x06*U\n" +
 	"\vAccessLevel\x12\x1c\n" +
 	"\x18ACCESS_LEVEL_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fACCESS_LEVEL_RW\x10\x01\x12\x13\n" +
@@ -10909,8 +11174,8 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -10927,305 +11192,312 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(KeyState)(0),                 // 12: tarn.v1.KeyState
 	(ReplicaErrorCode)(0),         // 13: tarn.v1.ReplicaErrorCode
 	(RetentionReason)(0),          // 14: tarn.v1.RetentionReason
-	(AccessLevel)(0),              // 15: tarn.v1.AccessLevel
-	(AccessRuleState)(0),          // 16: tarn.v1.AccessRuleState
-	(AccessRulesStatus)(0),        // 17: tarn.v1.AccessRulesStatus
-	(Role)(0),                     // 18: tarn.v1.Role
-	(HostState)(0),                // 19: tarn.v1.HostState
-	(HostAdminState)(0),           // 20: tarn.v1.HostAdminState
-	(FenceClass)(0),               // 21: tarn.v1.FenceClass
-	(MissingProof)(0),             // 22: tarn.v1.MissingProof
-	(LockAction)(0),               // 23: tarn.v1.LockAction
-	(OnIsolation)(0),              // 24: tarn.v1.OnIsolation
-	(PromotionStepKind)(0),        // 25: tarn.v1.PromotionStepKind
-	(PromotionOutcome)(0),         // 26: tarn.v1.PromotionOutcome
-	(HeldOrderKind)(0),            // 27: tarn.v1.HeldOrderKind
-	(*ShareType)(nil),             // 28: tarn.v1.ShareType
-	(*Share)(nil),                 // 29: tarn.v1.Share
-	(*Mirror)(nil),                // 30: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 31: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 32: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 33: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 34: tarn.v1.HistoryExtent
-	(*HistoryState)(nil),          // 35: tarn.v1.HistoryState
-	(*Serving)(nil),               // 36: tarn.v1.Serving
-	(*Fencing)(nil),               // 37: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 38: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 39: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 40: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 41: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 42: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 43: tarn.v1.Consent
-	(*LossReport)(nil),            // 44: tarn.v1.LossReport
-	(*Loss)(nil),                  // 45: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 46: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 47: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 48: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 49: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 50: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 51: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 52: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 53: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 54: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 55: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 56: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 57: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 58: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 59: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 60: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 61: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 62: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 63: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 64: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 65: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 66: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 67: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 68: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 69: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 70: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 71: tarn.v1.Host
-	(*DrainTarget)(nil),           // 72: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 73: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 74: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 75: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 76: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 77: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 78: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 79: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 80: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 81: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 82: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 83: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 84: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 85: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 86: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 87: tarn.v1.AuditLink
-	(*User)(nil),                  // 88: tarn.v1.User
-	(*Lock)(nil),                  // 89: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 90: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 91: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 92: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 93: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 94: tarn.v1.NextStep
-	(*Tree)(nil),                  // 95: tarn.v1.Tree
-	(*TreeSurvey)(nil),            // 96: tarn.v1.TreeSurvey
-	(*TreeDataset)(nil),           // 97: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 98: tarn.v1.Offsite
-	(*HeldOrder)(nil),             // 99: tarn.v1.HeldOrder
-	nil,                           // 100: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 101: tarn.v1.Share.MetadataEntry
-	nil,                           // 102: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 103: tarn.v1.Replica.MetadataEntry
-	nil,                           // 104: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 105: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 106: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 107: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 108: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 109: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 110: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 111: tarn.v1.TreeSurvey.RenamedEntry
-	(*timestamppb.Timestamp)(nil), // 112: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 113: google.protobuf.Duration
+	(DivergentReason)(0),          // 15: tarn.v1.DivergentReason
+	(AccessLevel)(0),              // 16: tarn.v1.AccessLevel
+	(AccessRuleState)(0),          // 17: tarn.v1.AccessRuleState
+	(AccessRulesStatus)(0),        // 18: tarn.v1.AccessRulesStatus
+	(Role)(0),                     // 19: tarn.v1.Role
+	(HostState)(0),                // 20: tarn.v1.HostState
+	(HostAdminState)(0),           // 21: tarn.v1.HostAdminState
+	(FenceClass)(0),               // 22: tarn.v1.FenceClass
+	(MissingProof)(0),             // 23: tarn.v1.MissingProof
+	(LockAction)(0),               // 24: tarn.v1.LockAction
+	(OnIsolation)(0),              // 25: tarn.v1.OnIsolation
+	(PromotionStepKind)(0),        // 26: tarn.v1.PromotionStepKind
+	(PromotionOutcome)(0),         // 27: tarn.v1.PromotionOutcome
+	(HeldOrderKind)(0),            // 28: tarn.v1.HeldOrderKind
+	(*ShareType)(nil),             // 29: tarn.v1.ShareType
+	(*Share)(nil),                 // 30: tarn.v1.Share
+	(*Mirror)(nil),                // 31: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 32: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 33: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 34: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 35: tarn.v1.HistoryExtent
+	(*HistoryState)(nil),          // 36: tarn.v1.HistoryState
+	(*Serving)(nil),               // 37: tarn.v1.Serving
+	(*Fencing)(nil),               // 38: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 39: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 40: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 41: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 42: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 43: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 44: tarn.v1.Consent
+	(*LossReport)(nil),            // 45: tarn.v1.LossReport
+	(*Loss)(nil),                  // 46: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 47: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 48: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 49: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 50: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 51: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 52: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 53: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 54: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 55: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 56: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 57: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 58: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 59: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 60: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 61: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 62: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 63: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 64: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 65: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 66: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 67: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 68: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 69: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 70: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 71: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 72: tarn.v1.Host
+	(*DrainTarget)(nil),           // 73: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 74: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 75: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 76: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 77: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 78: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 79: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 80: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 81: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 82: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 83: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 84: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 85: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 86: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 87: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 88: tarn.v1.AuditLink
+	(*User)(nil),                  // 89: tarn.v1.User
+	(*Lock)(nil),                  // 90: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 91: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 92: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 93: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 94: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 95: tarn.v1.NextStep
+	(*Tree)(nil),                  // 96: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 97: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 98: tarn.v1.TreeSurvey
+	(*TreeDataset)(nil),           // 99: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 100: tarn.v1.Offsite
+	(*HeldOrder)(nil),             // 101: tarn.v1.HeldOrder
+	nil,                           // 102: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 103: tarn.v1.Share.MetadataEntry
+	nil,                           // 104: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 105: tarn.v1.Replica.MetadataEntry
+	nil,                           // 106: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 107: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 108: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 109: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 110: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 111: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 112: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 113: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 114: tarn.v1.TreeSurvey.RenamedEntry
+	(*timestamppb.Timestamp)(nil), // 115: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 116: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	100, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	112, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	112, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	102, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	115, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	115, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	101, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	113, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	112, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	112, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	37,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	103, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	116, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	115, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	115, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	38,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	102, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	45,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	112, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	104, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	46,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	115, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
-	17,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	64,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	36,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	90,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	32,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	33,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	30,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	92,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	95,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	112, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	31,  // 24: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
+	65,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	37,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	91,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	33,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	34,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	31,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	93,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	96,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	115, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	32,  // 24: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 25: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	112, // 26: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	34,  // 27: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	48,  // 28: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	112, // 29: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	112, // 30: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	115, // 26: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	35,  // 27: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	49,  // 28: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	115, // 29: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	115, // 30: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 31: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 32: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 33: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	112, // 34: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	115, // 34: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 35: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 36: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 37: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	43,  // 38: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	44,  // 39: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	112, // 40: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	42,  // 41: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	40,  // 42: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	39,  // 43: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	112, // 44: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	38,  // 45: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	41,  // 46: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	24,  // 47: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	112, // 48: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	59,  // 49: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	112, // 50: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	112, // 51: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	112, // 52: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	43,  // 53: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	39,  // 54: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	44,  // 38: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	45,  // 39: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	115, // 40: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	43,  // 41: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	41,  // 42: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	40,  // 43: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	115, // 44: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	39,  // 45: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	42,  // 46: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	25,  // 47: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	115, // 48: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	60,  // 49: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	115, // 50: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	115, // 51: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	115, // 52: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	44,  // 53: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	40,  // 54: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 55: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	112, // 56: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	115, // 56: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 57: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 58: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	21,  // 59: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	112, // 60: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	112, // 61: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	113, // 62: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	112, // 63: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	113, // 64: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	46,  // 65: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	112, // 66: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	112, // 67: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	44,  // 68: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	58,  // 69: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	22,  // 59: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	115, // 60: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	115, // 61: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	116, // 62: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	115, // 63: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	116, // 64: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	47,  // 65: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	115, // 66: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	115, // 67: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	45,  // 68: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	59,  // 69: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 70: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 71: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	112, // 72: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	112, // 73: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	112, // 74: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	103, // 75: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	64,  // 76: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	69,  // 77: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	112, // 78: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	52,  // 79: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	58,  // 80: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	50,  // 81: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	91,  // 82: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	112, // 83: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	49,  // 84: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	98,  // 85: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	48,  // 86: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	112, // 87: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	115, // 72: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	115, // 73: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	115, // 74: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	105, // 75: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	65,  // 76: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	70,  // 77: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	115, // 78: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	53,  // 79: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	59,  // 80: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	51,  // 81: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	92,  // 82: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	115, // 83: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	50,  // 84: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	100, // 85: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	49,  // 86: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	115, // 87: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 88: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 89: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	112, // 90: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	112, // 91: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	113, // 92: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	51,  // 93: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	18,  // 94: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	112, // 95: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	52,  // 96: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	115, // 90: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	115, // 91: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	116, // 92: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	52,  // 93: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 94: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	115, // 95: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	53,  // 96: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	12,  // 97: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	34,  // 98: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	113, // 99: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	113, // 100: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	35,  // 98: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	116, // 99: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	116, // 100: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	13,  // 101: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	112, // 102: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	54,  // 103: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	112, // 104: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	113, // 105: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	113, // 106: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	112, // 107: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	115, // 102: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	55,  // 103: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	115, // 104: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	116, // 105: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	116, // 106: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	115, // 107: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
 	14,  // 108: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	112, // 109: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	55,  // 110: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	112, // 111: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	56,  // 112: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	112, // 113: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	112, // 114: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	59,  // 115: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	112, // 116: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	58,  // 117: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	61,  // 118: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	112, // 119: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	112, // 120: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	96,  // 121: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	112, // 122: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	112, // 123: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	112, // 124: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 125: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	104, // 126: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	112, // 127: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	112, // 128: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	112, // 129: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 130: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 131: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 132: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	112, // 133: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	112, // 134: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	15,  // 135: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	105, // 136: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	112, // 137: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	112, // 138: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 139: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	106, // 140: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	112, // 141: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	74,  // 142: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	21,  // 143: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	19,  // 144: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	20,  // 145: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	112, // 146: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	112, // 147: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	107, // 148: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	59,  // 149: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	112, // 150: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	21,  // 151: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	112, // 152: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	70,  // 153: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	112, // 154: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	73,  // 155: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	72,  // 156: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	2,   // 157: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	108, // 158: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	112, // 159: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	109, // 160: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	112, // 161: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	112, // 162: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	113, // 163: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	113, // 164: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	22,  // 165: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	113, // 166: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	44,  // 167: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	84,  // 168: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	110, // 169: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	112, // 170: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	112, // 171: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	112, // 172: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	112, // 173: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	23,  // 174: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	112, // 175: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	112, // 176: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	112, // 177: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 178: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	93,  // 179: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	26,  // 180: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	112, // 181: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 182: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	44,  // 183: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 184: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	25,  // 185: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	112, // 186: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	97,  // 187: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	111, // 188: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	113, // 189: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	112, // 190: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	27,  // 191: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	112, // 192: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	193, // [193:193] is the sub-list for method output_type
-	193, // [193:193] is the sub-list for method input_type
-	193, // [193:193] is the sub-list for extension type_name
-	193, // [193:193] is the sub-list for extension extendee
-	0,   // [0:193] is the sub-list for field type_name
+	115, // 109: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	56,  // 110: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	115, // 111: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	57,  // 112: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	115, // 113: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	115, // 114: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	60,  // 115: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 116: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	115, // 117: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	59,  // 118: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	62,  // 119: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	115, // 120: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	115, // 121: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	98,  // 122: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	115, // 123: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	115, // 124: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	115, // 125: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 126: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	106, // 127: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	115, // 128: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	115, // 129: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	115, // 130: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 131: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 132: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 133: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	115, // 134: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	115, // 135: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 136: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	107, // 137: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	115, // 138: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	115, // 139: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 140: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	108, // 141: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	115, // 142: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	75,  // 143: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 144: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 145: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 146: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	115, // 147: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	115, // 148: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	109, // 149: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	60,  // 150: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	115, // 151: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 152: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	115, // 153: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	71,  // 154: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	115, // 155: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	74,  // 156: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	73,  // 157: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	2,   // 158: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	110, // 159: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	115, // 160: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	111, // 161: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	115, // 162: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	115, // 163: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	116, // 164: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	116, // 165: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 166: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	116, // 167: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	45,  // 168: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	85,  // 169: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	112, // 170: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	115, // 171: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	115, // 172: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	115, // 173: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	115, // 174: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 175: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	115, // 176: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	115, // 177: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	115, // 178: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 179: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	94,  // 180: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 181: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	115, // 182: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 183: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	45,  // 184: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 185: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 186: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	115, // 187: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	97,  // 188: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	113, // 189: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	99,  // 190: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	114, // 191: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	97,  // 192: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	116, // 193: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	115, // 194: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	28,  // 195: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	115, // 196: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	197, // [197:197] is the sub-list for method output_type
+	197, // [197:197] is the sub-list for method input_type
+	197, // [197:197] is the sub-list for extension type_name
+	197, // [197:197] is the sub-list for extension extendee
+	0,   // [0:197] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -11240,8 +11512,8 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      28,
-			NumMessages:   84,
+			NumEnums:      29,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

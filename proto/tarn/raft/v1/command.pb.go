@@ -1993,9 +1993,11 @@ func (x *DeleteShareType) GetId() string {
 // CreateShare creates the share and its first replica, which is already placed. If the replica has
 // managed_from, a dataset is adopted; only then may the size be 0.
 type CreateShare struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Share         *v1.Share              `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
-	Replica       *v1.Replica            `protobuf:"bytes,2,opt,name=replica,proto3" json:"replica,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Share   *v1.Share              `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
+	Replica *v1.Replica            `protobuf:"bytes,2,opt,name=replica,proto3" json:"replica,omitempty"`
+	// For a clone of a group: the state of each member. From command version 9 on.
+	MemberOrigins []*v1.ShareOrigin `protobuf:"bytes,3,rep,name=member_origins,json=memberOrigins,proto3" json:"member_origins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2040,6 +2042,13 @@ func (x *CreateShare) GetShare() *v1.Share {
 func (x *CreateShare) GetReplica() *v1.Replica {
 	if x != nil {
 		return x.Replica
+	}
+	return nil
+}
+
+func (x *CreateShare) GetMemberOrigins() []*v1.ShareOrigin {
+	if x != nil {
+		return x.MemberOrigins
 	}
 	return nil
 }
@@ -2394,6 +2403,8 @@ type RevertShare struct {
 	Guid          uint64                 `protobuf:"fixed64,3,opt,name=guid,proto3" json:"guid,omitempty"`
 	TakenAt       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
 	ExpectedEpoch uint64                 `protobuf:"varint,5,opt,name=expected_epoch,json=expectedEpoch,proto3" json:"expected_epoch,omitempty"`
+	// With guid, for a group: the states of the members that go back, sorted by id. From command version 9 on.
+	Members       []*RevertShare `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2461,6 +2472,13 @@ func (x *RevertShare) GetExpectedEpoch() uint64 {
 		return x.ExpectedEpoch
 	}
 	return 0
+}
+
+func (x *RevertShare) GetMembers() []*RevertShare {
+	if x != nil {
+		return x.Members
+	}
+	return nil
 }
 
 type ResizeShare struct {
@@ -5426,7 +5444,9 @@ type ShareTransition struct {
 	// continues with a higher epoch. From command version 7 on.
 	ForeignEpoch uint64 `protobuf:"varint,241,opt,name=foreign_epoch,json=foreignEpoch,proto3" json:"foreign_epoch,omitempty"`
 	// From command version 8 on.
-	Mirror        *MirrorChange `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	Mirror *MirrorChange `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// With reverted_epoch: the revert has not begun, and is given up. From command version 9 on.
+	CancelRevert  bool `protobuf:"varint,360,opt,name=cancel_revert,json=cancelRevert,proto3" json:"cancel_revert,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5529,6 +5549,13 @@ func (x *ShareTransition) GetMirror() *MirrorChange {
 		return x.Mirror
 	}
 	return nil
+}
+
+func (x *ShareTransition) GetCancelRevert() bool {
+	if x != nil {
+		return x.CancelRevert
+	}
+	return false
 }
 
 // MirrorChange advances the membership of a writable share by one step.
@@ -7002,8 +7029,10 @@ type ChangeGroup struct {
 	Copies []*MemberCopy `protobuf:"bytes,6,rep,name=copies,proto3" json:"copies,omitempty"`
 	// New values of Replica.wanted_dataset, by replica.
 	WantedDatasets map[string]string `protobuf:"bytes,7,rep,name=wanted_datasets,json=wantedDatasets,proto3" json:"wanted_datasets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The new value of Tree.containers, unless empty. From command version 9 on.
+	Containers    []*v1.TreeContainer `protobuf:"bytes,8,rep,name=containers,proto3" json:"containers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeGroup) Reset() {
@@ -7081,6 +7110,13 @@ func (x *ChangeGroup) GetCopies() []*MemberCopy {
 func (x *ChangeGroup) GetWantedDatasets() map[string]string {
 	if x != nil {
 		return x.WantedDatasets
+	}
+	return nil
+}
+
+func (x *ChangeGroup) GetContainers() []*v1.TreeContainer {
+	if x != nil {
+		return x.Containers
 	}
 	return nil
 }
@@ -7474,10 +7510,11 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"share_type\x18\x01 \x01(\v2\x12.tarn.v1.ShareTypeR\tshareType\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\"!\n" +
 	"\x0fDeleteShareType\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"_\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x9c\x01\n" +
 	"\vCreateShare\x12$\n" +
 	"\x05share\x18\x01 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x12*\n" +
-	"\areplica\x18\x02 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"\xb4\x03\n" +
+	"\areplica\x18\x02 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12;\n" +
+	"\x0emember_origins\x18\x03 \x03(\v2\x14.tarn.v1.ShareOriginR\rmemberOrigins\"\xb4\x03\n" +
 	"\vUpdateShare\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x17\n" +
@@ -7508,14 +7545,15 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12-\n" +
 	"\x04keep\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04keep\"\x1e\n" +
 	"\fRestoreShare\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xb0\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xe5\x01\n" +
 	"\vRevertShare\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsnapshot_id\x18\x02 \x01(\tR\n" +
 	"snapshotId\x12\x12\n" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x125\n" +
 	"\btaken_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\x12%\n" +
-	"\x0eexpected_epoch\x18\x05 \x01(\x04R\rexpectedEpoch\"W\n" +
+	"\x0eexpected_epoch\x18\x05 \x01(\x04R\rexpectedEpoch\x123\n" +
+	"\amembers\x18\x06 \x03(\v2\x19.tarn.raft.v1.RevertShareR\amembers\"W\n" +
 	"\vResizeShare\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\fnew_size_gib\x18\x02 \x01(\x03R\n" +
@@ -7756,7 +7794,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\"2\n" +
 	"\x11RemovalTransition\x12\x1d\n" +
 	"\n" +
-	"replica_id\x18\x01 \x01(\tR\treplicaId\"\xcb\x03\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\"\xf1\x03\n" +
 	"\x0fShareTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
 	"\x19expected_pending_size_gib\x18\x02 \x01(\x03R\x16expectedPendingSizeGib\x124\n" +
@@ -7768,7 +7806,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0ereverted_epoch\x18\xd4\x01 \x01(\x04R\rrevertedEpoch\x12<\n" +
 	"\tisolation\x18\xf0\x01 \x01(\v2\x1d.tarn.raft.v1.IsolationChangeR\tisolation\x12$\n" +
 	"\rforeign_epoch\x18\xf1\x01 \x01(\x04R\fforeignEpoch\x123\n" +
-	"\x06mirror\x18\xac\x02 \x01(\v2\x1a.tarn.raft.v1.MirrorChangeR\x06mirror\"y\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x1a.tarn.raft.v1.MirrorChangeR\x06mirror\x12$\n" +
+	"\rcancel_revert\x18\xe8\x02 \x01(\bR\fcancelRevert\"y\n" +
 	"\fMirrorChange\x12+\n" +
 	"\x11expected_revision\x18\x01 \x01(\x04R\x10expectedRevision\x12,\n" +
 	"\x04step\x18\x02 \x01(\x0e2\x18.tarn.raft.v1.MirrorStepR\x04step\x12\x0e\n" +
@@ -7874,7 +7913,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10expected_changes\x18\x02 \x01(\x04R\x0fexpectedChanges\x12%\n" +
 	"\x0eexpected_epoch\x18\x03 \x01(\x04R\rexpectedEpoch\"\x1f\n" +
 	"\rDeleteNetwork\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xd1\x03\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x89\x04\n" +
 	"\vChangeGroup\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -7882,7 +7921,10 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\arenamed\x18\x04 \x03(\v2&.tarn.raft.v1.ChangeGroup.RenamedEntryR\arenamed\x12\x1a\n" +
 	"\bdeparted\x18\x05 \x03(\tR\bdeparted\x120\n" +
 	"\x06copies\x18\x06 \x03(\v2\x18.tarn.raft.v1.MemberCopyR\x06copies\x12V\n" +
-	"\x0fwanted_datasets\x18\a \x03(\v2-.tarn.raft.v1.ChangeGroup.WantedDatasetsEntryR\x0ewantedDatasets\x1a:\n" +
+	"\x0fwanted_datasets\x18\a \x03(\v2-.tarn.raft.v1.ChangeGroup.WantedDatasetsEntryR\x0ewantedDatasets\x126\n" +
+	"\n" +
+	"containers\x18\b \x03(\v2\x16.tarn.v1.TreeContainerR\n" +
+	"containers\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
@@ -8051,31 +8093,33 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*v1.Lock)(nil),               // 108: tarn.v1.Lock
 	(*v1.Receiver)(nil),           // 109: tarn.v1.Receiver
 	(*v1.QuotaExceeded)(nil),      // 110: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 111: google.protobuf.Duration
-	(v1.Status)(0),                // 112: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 113: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 114: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 115: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 116: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 117: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 118: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 119: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 120: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 121: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 122: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 123: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 124: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 125: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 126: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 127: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 128: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 129: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 130: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 131: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 132: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 133: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 134: tarn.v1.TreeDataset
-	(*v1.Offsite)(nil),            // 135: tarn.v1.Offsite
+	(*v1.ShareOrigin)(nil),        // 111: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 112: google.protobuf.Duration
+	(v1.Status)(0),                // 113: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 114: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 115: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 116: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 117: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 118: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 119: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 120: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 121: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 122: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 123: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 124: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 125: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 126: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 127: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 128: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 129: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 130: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 131: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 132: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 133: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 134: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 135: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 136: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 137: tarn.v1.Offsite
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	93,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
@@ -8170,113 +8214,116 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	99,  // 89: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
 	100, // 90: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
 	101, // 91: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	85,  // 92: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	100, // 93: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	111, // 94: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	93,  // 95: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	112, // 96: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	101, // 97: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	86,  // 98: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	101, // 99: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	87,  // 100: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	113, // 101: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	114, // 102: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	111, // 103: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	111, // 104: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	112, // 105: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	115, // 106: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	111, // 107: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	102, // 108: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	88,  // 109: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	116, // 110: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	112, // 111: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	103, // 112: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	108, // 113: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	117, // 114: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	116, // 115: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	108, // 116: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	118, // 117: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	104, // 118: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	105, // 119: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	119, // 120: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	120, // 121: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	106, // 122: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	93,  // 123: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	93,  // 124: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	107, // 125: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	107, // 126: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	48,  // 127: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	56,  // 128: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	57,  // 129: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	58,  // 130: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	61,  // 131: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	121, // 132: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	59,  // 133: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	60,  // 134: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	112, // 135: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	115, // 136: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	122, // 137: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	123, // 138: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	93,  // 139: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	124, // 140: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	125, // 141: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	93,  // 142: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	93,  // 143: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	112, // 144: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	93,  // 145: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	126, // 146: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	126, // 147: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	112, // 148: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	63,  // 149: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	78,  // 150: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	62,  // 151: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 152: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	127, // 153: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	93,  // 154: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	93,  // 155: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	128, // 156: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	129, // 157: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	121, // 158: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	68,  // 159: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	111, // 160: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	93,  // 161: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	111, // 162: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	99,  // 163: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	100, // 164: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	101, // 165: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	102, // 166: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	130, // 167: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	103, // 168: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	104, // 169: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	121, // 170: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	105, // 171: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	48,  // 172: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	131, // 173: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	50,  // 174: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 175: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	76,  // 176: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	106, // 177: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	108, // 178: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	96,  // 179: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	98,  // 180: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	94,  // 181: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	95,  // 182: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	131, // 183: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	132, // 184: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	106, // 185: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	133, // 186: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	134, // 187: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	89,  // 188: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	81,  // 189: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	90,  // 190: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	135, // 191: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	91,  // 192: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	92,  // 193: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	194, // [194:194] is the sub-list for method output_type
-	194, // [194:194] is the sub-list for method input_type
-	194, // [194:194] is the sub-list for extension type_name
-	194, // [194:194] is the sub-list for extension extendee
-	0,   // [0:194] is the sub-list for field type_name
+	111, // 92: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	85,  // 93: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	100, // 94: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	112, // 95: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	93,  // 96: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	14,  // 97: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
+	113, // 98: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	101, // 99: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	86,  // 100: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	101, // 101: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	87,  // 102: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	114, // 103: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	115, // 104: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	112, // 105: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	112, // 106: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	113, // 107: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	116, // 108: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	112, // 109: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	102, // 110: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	88,  // 111: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	117, // 112: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	113, // 113: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	103, // 114: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	108, // 115: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	118, // 116: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	117, // 117: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	108, // 118: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	119, // 119: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	104, // 120: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	105, // 121: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	120, // 122: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	121, // 123: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	106, // 124: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	93,  // 125: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	93,  // 126: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	107, // 127: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	107, // 128: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	48,  // 129: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	56,  // 130: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	57,  // 131: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	58,  // 132: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	61,  // 133: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	122, // 134: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	59,  // 135: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	60,  // 136: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	113, // 137: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	116, // 138: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	123, // 139: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	124, // 140: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	93,  // 141: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	125, // 142: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	126, // 143: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	93,  // 144: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	93,  // 145: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	113, // 146: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	93,  // 147: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	127, // 148: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	127, // 149: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	113, // 150: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	63,  // 151: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	78,  // 152: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	62,  // 153: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 154: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	128, // 155: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	93,  // 156: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	93,  // 157: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	129, // 158: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	130, // 159: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	122, // 160: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	68,  // 161: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	112, // 162: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	93,  // 163: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	112, // 164: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	99,  // 165: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	100, // 166: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	101, // 167: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	102, // 168: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	131, // 169: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	103, // 170: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	104, // 171: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	122, // 172: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	105, // 173: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	48,  // 174: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	132, // 175: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	50,  // 176: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 177: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	76,  // 178: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	106, // 179: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	108, // 180: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	96,  // 181: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	98,  // 182: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	94,  // 183: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	95,  // 184: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	132, // 185: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	133, // 186: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	106, // 187: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	134, // 188: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	135, // 189: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	89,  // 190: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	81,  // 191: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	90,  // 192: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	136, // 193: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	137, // 194: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	91,  // 195: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	92,  // 196: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	197, // [197:197] is the sub-list for method output_type
+	197, // [197:197] is the sub-list for method input_type
+	197, // [197:197] is the sub-list for extension type_name
+	197, // [197:197] is the sub-list for extension extendee
+	0,   // [0:197] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }

@@ -1,0 +1,101 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"tarn/agent/naming"
+	"tarn/agent/place"
+	"tarn/agent/privsep"
+	"tarn/agent/replicate"
+	"tarn/zfs"
+)
+
+// Reclaiming continues with the replicas of a pool that was moved to new disks, or imported under another name. It
+// requires root, and that the agent and its helper have stopped. Only root can know that received marks belong to the
+// present data: every backup that was made with zfs send -R has them.
+
+// Reclaimed is a dataset that zfs send has made from a replica of this host.
+type Reclaimed struct {
+	Dataset string
+	// Newest is its newest snapshot.
+	Newest zfs.Version
+}
+
+// PlanReclaim returns the datasets of a pool that have the names of this host's replicas, and their marks as received
+// ones. former is the pool's earlier name, or the same.
+func PlanReclaim(ctx context.Context, cfg Config, pool, former string) (all []Reclaimed, err error) {
+	err = withPool(ctx, pool, func(storage Storage, list []zfs.Dataset) error {
+		for _, d := range list {
+			mark := d.User[naming.MarkReplica]
+			recorded, _, err := place.Recorded(cfg.rootDir(), mark.Value)
+			if err != nil {
+				return err
+			}
+			placed := recorded == d.Name || recorded == former+strings.TrimPrefix(d.Name, pool)
+			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.root(pool)+"/") {
+				continue
+			}
+			versions, err := storage.Versions(ctx, d.Name)
+			if err != nil {
+				return err
+			}
+			all = append(all, Reclaimed{d.Name, zfs.History(versions).Newest()})
+		}
+		return nil
+	})
+	return all, err
+}
+
+// Reclaim makes the received marks of the datasets their own, and records the pool's new name.
+func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaimed) error {
+	planned := map[string]bool{}
+	for _, r := range all {
+		planned[r.Dataset] = true
+	}
+	err := withPool(ctx, pool, func(storage Storage, list []zfs.Dataset) (err error) {
+		for _, d := range slices.Backward(list) { // a group's share comes after its members
+			if planned[d.Name] {
+				err = errors.Join(err, ownMarks(ctx, storage, d.Name))
+			}
+			if below, moved := strings.CutPrefix(d.User[naming.MarkFrom].Value, former+"/"); moved && (planned[d.Name] || d.Local(naming.MarkFrom) != "") {
+				err = errors.Join(err, storage.Set(ctx, d.Name, map[string]string{naming.MarkFrom: pool + "/" + below}))
+			}
+		}
+		return err
+	})
+	if err != nil || former == pool {
+		return err
+	}
+	return place.RenamePool(cfg.rootDir(), former, pool, privsep.AdoptedFile)
+}
+
+// ownMarks sets a dataset's received marks locally, tarn:replica last.
+func ownMarks(ctx context.Context, storage Storage, name string) error {
+	all, err := storage.AllProperties(ctx, name, false)
+	marks := map[string]string{}
+	for prop, p := range all[name] {
+		if p.Source == zfs.SourceReceived && prop != naming.MarkReplica && (strings.HasPrefix(prop, naming.MarkPrefix) || prop == zfs.PropSystemdIgnore) {
+			marks[prop] = p.Value
+		}
+	}
+	if err = cmp.Or(err, storage.Set(ctx, name, marks)); err != nil {
+		return err
+	}
+	return storage.Set(ctx, name, map[string]string{naming.MarkReplica: all[name][naming.MarkReplica].Value})
+}
+
+func withPool(ctx context.Context, pool string, use func(Storage, []zfs.Dataset) error) error {
+	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: replicate.Marks()})
+	if err != nil {
+		return err
+	}
+	list, err := storage.Datasets(ctx, pool)
+	if err == nil {
+		err = use(storage, list)
+	}
+	return errors.Join(err, storage.Close())
+}

@@ -1,0 +1,75 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/command"
+	"tarn/cmd/tarn/install"
+)
+
+// reclaim goes on with the replicas of a pool that was moved to new disks, or has another name. It can be repeated.
+func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
+	d, err := readDaemons()
+	if err != nil {
+		return err
+	}
+	pool, former := c.Reclaim, cmp.Or(c.Was, c.Reclaim)
+	if err := d.checkReclaim(ctx, pool, former); err != nil {
+		return err
+	}
+	all, err := agent.PlanReclaim(ctx, *d.agent, pool, former)
+	if err != nil {
+		return err
+	}
+	if len(all) == 0 && former == pool {
+		fmt.Fprintf(a.Stdout, "pool %s has no dataset with the name and the received marks of a replica; nothing is changed\n", pool)
+		return nil
+	}
+	for _, r := range all {
+		fmt.Fprintf(a.Stdout, "%s becomes a replica again, with its state of %s\n", r.Dataset, r.Newest.Creation.Format(time.RFC3339))
+	}
+	if len(all) > 0 && !c.DryRun {
+		if err := a.Confirm(ctx, c.Yes, "If these are old backups, their shares go back to those states."); err != nil {
+			return err
+		}
+	}
+	steps := []step{{"make the datasets of " + pool + " this host's replicas", func(ctx context.Context) error { return agent.Reclaim(ctx, *d.agent, pool, former, all) }}}
+	if former == pool {
+		return c.runSteps(ctx, a, steps)
+	}
+	return c.runStepsAndDoctor(ctx, a, []step{
+		{"stop the agent", func(ctx context.Context) error {
+			return cmp.Or(install.Systemctl(ctx, "stop", install.AgentUnit), install.StopHelpers(ctx))
+		}},
+		steps[0],
+		{"rename pool " + former + " in " + install.AgentFile, func(context.Context) error { return install.RenamePool(install.AgentFile, former, pool) }},
+		a.startAgent(),
+	})
+}
+
+func (d daemons) checkReclaim(ctx context.Context, pool, former string) error {
+	if pool == "" {
+		return command.Usage("--was goes with --reclaim")
+	}
+	if d.agent == nil {
+		return errWitness()
+	}
+	imported, err := install.ImportedPools(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !slices.Contains(imported, pool):
+		return command.Fail(command.ExitNotFound, "there is no pool %s on this machine", pool).Next("`zpool list` has their names")
+	case former != pool && slices.Contains(imported, former):
+		return command.Fail(command.ExitRefused, "pool %s is still imported, and its shares could be written", former).
+			Next("stop %s, send the last changes, run `zpool export %s`, and repeat the command", install.AgentUnit, former)
+	case !slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == former || p.Name == pool && p.FormerName == former }):
+		return command.Fail(command.ExitNotFound, "this host has not used a pool %s", former).Next("give --was with the name that `tarn pool list` has")
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package raftfsm
+
+import (
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Method is the name of a method of tarn.v1. After a space follows a field of its request, if that changes what the
+// method can do. Manila's routes call these methods.
+type Method string
+
+// reach says what a method does with one kind of share.
+type reach struct {
+	// members means that the method acts on all members of a group, too.
+	members bool
+	// refusal is set if the method refuses, and names the way that works. GROUP stands for the group's id.
+	refusal string
+}
+
+// kinds has the reach of a method for each kind of share.
+type kinds struct{ single, group, member, writable reach }
+
+var (
+	it  = reach{}
+	all = reach{members: true}
+
+	noHistory  = notWritable("history", "`tarn snapshot create` keeps a state")
+	noManage   = notWritable("manage", "`tarn share create` makes a share to copy the files into")
+	noUnmanage = notWritable("unmanage", "copy its files out before `tarn share delete`")
+	noRevert   = notWritable("revert", "`tarn share create --snapshot` makes a new share from a snapshot")
+
+	byZFS        = reach{refusal: "belongs to a group, whose datasets and quotas are managed with zfs; `tarn share unmanage GROUP` ends the group"}
+	noCommonPast = reach{refusal: "is a group, whose members have no common past; run `tarn snapshot create MEMBER` for one member"}
+	promoteGroup = whole("group promote GROUP --to HOST")
+)
+
+func whole(command string) reach {
+	return reach{refusal: "is a member of a group; that is done for all members at once: tarn " + command}
+}
+
+func notWritable(feature, way string) reach {
+	return reach{refusal: feature + " is not available for writable shares; it needs replication_type readable or dr; " + way}
+}
+
+// methods has a row for each method that takes a share, a replica, or a record of one. The columns are a single share,
+// a group, a member of a group, and a writable share.
+var methods = map[Method]kinds{
+	"CreateShare":               {it, all, it, it}, // from a snapshot
+	"CreateShare from_share_id": {it, all, it, noHistory},
+	"ManageShare":               {it, all, it, noManage},
+	"GetShare":                  {it, all, it, it},
+	"ListShares":                {it, all, it, it},
+	"UpdateShare":               {it, all, it, it}, // the members get its name
+	"SetShareSpecs":             {it, all, whole("share set GROUP"), it},
+	"SetShareMetadata":          {it, it, it, it},
+	"UnsetShareMetadata":        {it, it, it, it},
+	"ExtendShare":               {it, byZFS, byZFS, it},
+	"ShrinkShare":               {it, byZFS, byZFS, it},
+	"SoftDeleteShare":           {it, byZFS, byZFS, it},
+	"RestoreShare":              {it, it, it, it},
+	"DeleteShare":               {it, byZFS, byZFS, it},
+	"DeleteShare force":         {it, all, it, it}, // and any deletion of a group that is a clone
+	"UnmanageShare":             {it, all, reach{refusal: "is a member of a group; `zfs set tarn:exclude=on DATASET` takes it out"}, noUnmanage},
+	"RevertShare":               {it, all, it, noRevert},
+	"ResetShareStatus":          {it, all, it, it},
+	"AcknowledgeLoss":           {it, all, it, it},
+	"GetShareHistory":           {it, all, it, noHistory},
+	"GetShareRetention":         {it, all, it, noHistory},
+	"GetLagHistory":             {it, it, it, it},
+	"ListEvents":                {it, it, it, it},
+	"WatchEvents":               {it, it, it, it},
+	"ListShareExportLocations":  {it, it, it, it},
+
+	"CreateReplica":              {it, all, whole("replica create GROUP"), it},
+	"CreateReplica from_dataset": {it, all, whole("replica create GROUP"), noManage},
+	"ManageReplicaPreview":       {it, it, whole("replica create GROUP"), noManage},
+	"GetReplica":                 {it, all, it, it},
+	"ListReplicas":               {it, all, it, it},
+	"ListReplicaExportLocations": {it, it, it, it},
+	"SetReplicaMetadata":         {it, it, it, it},
+	"UnsetReplicaMetadata":       {it, it, it, it},
+	"SetReplicaKeep":             {it, all, it, noHistory},
+	"SetReplicaOffsite":          {it, all, it, it},
+	"RecoverReplica":             {it, all, it, it},
+	"ResyncReplica":              {it, all, it, it},
+	"ResetReplicaStatus":         {it, it, it, it},
+	"ResetReplicaState":          {it, it, it, it},
+	"DeleteReplica":              {it, all, it, it},
+	"UnmanageReplica":            {it, all, it, noUnmanage},
+	"PromoteReplica":             {it, all, promoteGroup, it},
+	"PromoteReplica last_resort": {it, it, it, it}, // the leader forces one member's part of a promotion
+	"PreviewPromotion":           {it, all, promoteGroup, it},
+	"CancelPromotion":            {it, all, whole("replica cancel-promotion GROUP"), it},
+	"GetPromotion":               {it, all, it, it},
+	"ListPromotions":             {it, all, it, it},
+	"ListDivergentCopies":        {it, all, it, it},
+	"ListUnknownReplicas":        {it, it, it, it},
+	"AdoptUnknownReplica":        {it, all, whole("replica create GROUP"), it},
+	"DismissUnknownReplica":      {it, it, it, it},
+	"PurgeUnknownReplica":        {it, it, it, it},
+
+	"CreateSnapshot":        {it, all, it, it},
+	"CreateSnapshot at":     {it, noCommonPast, it, noHistory},
+	"ManageSnapshot":        {it, noCommonPast, it, noManage},
+	"GetSnapshot":           {it, all, it, it},
+	"ListSnapshots":         {it, all, it, it},
+	"UpdateSnapshot":        {it, it, it, it},
+	"ResetSnapshotStatus":   {it, it, it, it},
+	"DeleteSnapshot":        {it, all, it, it},
+	"UnmanageSnapshot":      {it, all, it, noUnmanage},
+	"GetSnapshotInstance":   {it, it, it, it},
+	"ListSnapshotInstances": {it, it, it, it},
+
+	"AllowAccess":      {it, all, it, it},
+	"UpdateAccessRule": {it, all, it, it},
+	"DenyAccess":       {it, all, it, it},
+	"GetAccessRule":    {it, it, it, it},
+	"ListAccessRules":  {it, it, it, it},
+	"CreateLock":       {it, it, it, it},
+	"GetLock":          {it, it, it, it},
+	"ListLocks":        {it, it, it, it},
+	"UpdateLock":       {it, it, it, it},
+	"DeleteLock":       {it, it, it, it},
+}
+
+// reachOf looks a method up for a share. A member that has outlived its group stands for that.
+func (s *state) reachOf(method Method, share *tarnv1.Share) reach {
+	row := methods[method]
+	switch _, hasGroup := s.Share(share.GetGroupId()); {
+	case Mirrored(share):
+		return row.writable
+	case share.GetGroupId() == "":
+		return row.single
+	case IsMember(share) && hasGroup:
+		return row.member
+	}
+	return row.group
+}
+
+// CheckMethod returns the refusal of a method that this kind of share cannot take, or nil. field is the request's.
+func (s *state) CheckMethod(method Method, field string, share *tarnv1.Share) *Error {
+	switch text := s.reachOf(method, share).refusal; {
+	case text == "":
+		return nil
+	case Mirrored(share):
+		return refuse(FailedPrecondition, field, "%s", text)
+	default:
+		return refuse(FailedPrecondition, field, "share %q %s", share.GetName(), strings.ReplaceAll(text, "GROUP", share.GetGroupId()))
+	}
+}
+
+// methodOf returns the row of a command on a share of a group.
+func methodOf(share *tarnv1.Share, args proto.Message) Method {
+	switch c := args.(type) {
+	case *raftv1.PromoteReplica:
+		if c.GetLastResort() {
+			return "PromoteReplica last_resort"
+		}
+	case *raftv1.DeleteShare:
+		if c.GetForce() || share.GetTree() != nil && Cloned(share) {
+			return "DeleteShare force"
+		}
+	case *raftv1.BeginPromotion, *raftv1.Activate: // the leader's steps of a promotion
+		return "CancelPromotion"
+	case *raftv1.ResizeShare:
+		return "ExtendShare"
+	case *raftv1.UpdateAccess:
+		return "UpdateAccessRule"
+	}
+	return Method(args.ProtoReflect().Descriptor().Name())
+}
