@@ -171,7 +171,7 @@ func (a *Agent) Ready() error {
 	if a.offsite != nil { // its pools may be away
 		return contact
 	}
-	return errors.Join(a.pools.Err(), a.nfs.failure(), contact)
+	return errors.Join(a.pools.Err(a.workers.poolsOfLocalCopies()...), a.nfs.failure(), contact)
 }
 
 // Close releases the storage of an Agent that will not Run.

@@ -66,8 +66,8 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c.Cadence, c.Survey, c.Lease = cadence, f.pools.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
+	c.Pace = &offsite.Pace{Dir: f.lease.cfg.PaceDir(), Pool: as.GetPool()}
 	if f.offsite != nil {
-		c.Pace = &offsite.Pace{Dir: f.lease.cfg.offsiteDir(), Pool: as.GetPool()}
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
 	}
 	c.AwaitParents, c.AwaitGroup = f.lease.workers.awaitParents, f.lease.workers.awaitGroup

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -46,6 +47,14 @@ func (o OffsiteConfig) defaults() OffsiteConfig {
 }
 
 func (c Config) offsiteDir() string { return filepath.Join(c.DataDir, "offsite") }
+
+// PaceDir is the directory of the locks with which replicas that may be away keep their pools from being ejected.
+func (c Config) PaceDir() string {
+	if c.Offsite.Enabled {
+		return c.offsiteDir()
+	}
+	return c.DataDir
+}
 
 // OpenOffsite gives root the copies on an off-site host. Call done afterwards.
 func OpenOffsite(cfg Config) (local offsite.Local, done func() error, err error) {
@@ -153,4 +162,14 @@ func (w *workers) awaitParents(member *tarnv1.Assignment) time.Duration {
 		}
 	}
 	return 0
+}
+
+// poolsOfLocalCopies returns the pools that have only local copies, and so may be away.
+func (w *workers) poolsOfLocalCopies() []string {
+	needed := map[string]bool{}
+	for _, as := range w.assignments() {
+		needed[as.GetPool()] = needed[as.GetPool()] || !as.GetOffsite().GetLocal()
+	}
+	maps.DeleteFunc(needed, func(_ string, is bool) bool { return is })
+	return slices.Collect(maps.Keys(needed))
 }

@@ -199,7 +199,7 @@ func (n *Node) sampleHost(f *metrics.Fleet, v *raftfsm.View, h *tarnv1.Host) {
 		if m, ok := n.soft.Pool(h.GetId(), p.GetName()); ok {
 			total, free, health = m.GetTotalCapacityGib(), m.GetFreeCapacityGib(), m.GetHealth()
 		}
-		if api.PoolAway(h, health) {
+		if api.PoolAway(v, h, p.GetName(), health) {
 			continue
 		}
 		f.Pools = append(f.Pools, metrics.PoolSample{

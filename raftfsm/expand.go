@@ -84,7 +84,7 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 		if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_UNSPECIFIED {
 			states++
 		}
-		if r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && !IsOffsite(r) {
+		if r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && !MayBeAway(r) {
 			rules = max(rules, accessOf(share, r))
 		}
 		for _, l := range out.GetLosses() {

@@ -196,7 +196,7 @@ func (tx *txn) promoteMember(m, group *tarnv1.Share, r *tarnv1.Replica, c *raftv
 		return refuse(FailedPrecondition, "max_loss", "it has no copy on %s, so all its data would stay behind; promote without --max-loss", r.GetHost())
 	case !HasData(target):
 		for other := range tx.s.replicasOf(m.GetId()) {
-			if HasData(other) && !IsOffsite(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
+			if HasData(other) && !MayBeAway(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
 				return refuse(FailedPrecondition, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
 			}
 		}

@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -13,12 +14,19 @@ import (
 
 // An off-site replica may be away for months, so nothing waits for it: it has no snapshot instances, takes no
 // part in access rules, and its deletion is an order that its host finds later.
+// A local copy, on a second pool of a host, may be away likewise.
+
+// MayBeAway reports whether a replica is off-site or a local copy. r may be nil.
+func MayBeAway(r *tarnv1.Replica) bool { return r.GetOffsite() != nil }
+
+// IsLocalCopy reports whether a replica is a local copy. r may be nil.
+func IsLocalCopy(r *tarnv1.Replica) bool { return r.GetOffsite().GetLocal() }
 
 // IsOffsite reports whether a replica is on an off-site host. r may be nil.
-func IsOffsite(r *tarnv1.Replica) bool { return r.GetOffsite() != nil }
+func IsOffsite(r *tarnv1.Replica) bool { return MayBeAway(r) && !IsLocalCopy(r) }
 
 func usesOffsite(cmd *raftv1.Command) bool {
-	return cmd.GetRegisterHost().GetHost().GetOffsite() || IsOffsite(cmd.GetCreateReplica().GetReplica()) ||
+	return cmd.GetRegisterHost().GetHost().GetOffsite() || MayBeAway(cmd.GetCreateReplica().GetReplica()) ||
 		cmd.GetPutJoinToken().GetToken().GetRole() == "offsite"
 }
 
@@ -26,7 +34,7 @@ func usesOffsite(cmd *raftv1.Command) bool {
 func checkOffsite(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
 	switch {
 	case !h.GetOffsite() && IsOffsite(asked):
-		return refuse(FailedPrecondition, "offsite", "host %s is not off-site; its replicas have the RPO and the rate limit of their share", h.GetName())
+		return refuse(FailedPrecondition, "offsite", "host %s is not off-site, and has no other replica of the share; the replica has the RPO and the rate limit of its share", h.GetName())
 	case h.GetOffsite() && asked.GetManagedFrom()+asked.GetDataset()+asked.GetContainer() != "":
 		return refuse(FailedPrecondition, "dataset", "off-site host %s names its datasets itself, and takes over none that exist", h.GetName())
 	}
@@ -34,8 +42,8 @@ func checkOffsite(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
 }
 
 // offsiteSettings returns the settings that were asked for, with their defaults.
-func offsiteSettings(asked *tarnv1.Offsite) *tarnv1.Offsite {
-	return &tarnv1.Offsite{Rpo: cmp.Or(asked.GetRpo(), durationpb.New(extraspec.OffsiteRPO)), Hours: asked.GetHours(), RateLimit: asked.GetRateLimit()}
+func offsiteSettings(asked *tarnv1.Offsite, local bool) *tarnv1.Offsite {
+	return &tarnv1.Offsite{Rpo: cmp.Or(asked.GetRpo(), durationpb.New(extraspec.OffsiteRPO)), Hours: asked.GetHours(), RateLimit: asked.GetRateLimit(), Local: local}
 }
 
 func (tx *txn) setReplicaOffsite(c *raftv1.SetReplicaOffsite) (*tarnv1.Replica, *Error) {
@@ -43,11 +51,64 @@ func (tx *txn) setReplicaOffsite(c *raftv1.SetReplicaOffsite) (*tarnv1.Replica, 
 	if !ok {
 		return nil, missing("id", "replica", c.GetId())
 	}
-	if !IsOffsite(old) {
-		return nil, refuse(FailedPrecondition, "id", "the replica is not off-site, so it has the RPO and the rate limit of its share: see `tarn share set --help`")
+	if !MayBeAway(old) && !tx.makeLocal(old) {
+		return nil, refuse(FailedPrecondition, "id", "the replica is not off-site, and no second one on its host, so it has the RPO and the rate limit of its share: see `tarn share set --help`")
 	}
 	next := proto.CloneOf(old)
-	next.Offsite = offsiteSettings(c.GetOffsite())
+	next.Offsite = offsiteSettings(c.GetOffsite(), !IsOffsite(old))
 	next.Offsite.SyncedAt = old.GetOffsite().GetSyncedAt()
 	return tx.saveReplica(old, next), nil
+}
+
+// makeLocal prepares a replica to become a local copy, as after a promotion and the way back. It reports whether it can be one.
+func (tx *txn) makeLocal(r *tarnv1.Replica) bool {
+	s, _ := tx.s.Share(r.GetShareId())
+	if r.GetId() == s.GetFencing().GetOwnerReplicaId() || isFencing(s) || preparedPromotion(s) != nil || !tx.s.FitsLocalCopy(s, r.GetHostId(), r.GetPool()) {
+		return false
+	}
+	for _, snap := range slices.Collect(tx.s.SnapshotsOfShare(s.GetId())) {
+		if i, ok := tx.s.InstanceOn(snap.GetId(), r.GetId()); ok {
+			tx.removeInstance(i)
+		}
+	}
+	return true
+}
+
+// FitsLocalCopy reports whether a replica of a share on that pool can be a local copy.
+func (s *state) FitsLocalCopy(share *tarnv1.Share, hostID, pool string) bool {
+	h, _ := s.Host(hostID)
+	return s.minVersion >= Version9 && !h.GetOffsite() && !Mirrored(share) && share.GetShareNetworkId() == "" &&
+		slices.ContainsFunc(s.ReplicasOfShare(share.GetId()), func(r *tarnv1.Replica) bool { return r.GetHostId() == hostID && r.GetPool() != pool })
+}
+
+// enlist makes a local copy an ordinary replica, for its promotion. The other replica on its host keeps the share's
+// path, so each has its own from now on.
+func (tx *txn) enlist(s *tarnv1.Share, r *tarnv1.Replica) (*tarnv1.Share, *tarnv1.Replica, *Error) {
+	if err := tx.addInstances(s, r.GetId(), tx.derivedInstances(s, r.GetId())); err != nil {
+		return nil, nil, err
+	}
+	share, replica := changeShare(s), proto.CloneOf(r)
+	share.Path, share.Tree, replica.Offsite = "", WithOwnPaths(s.GetTree()), nil
+	return tx.saveShare(s, share), tx.saveReplica(r, replica), nil
+}
+
+// WithOwnPaths returns a copy of a tree whose replicas are mounted at their own mountpoints, or nil for nil.
+func WithOwnPaths(tree *tarnv1.Tree) *tarnv1.Tree {
+	if tree = proto.CloneOf(tree); tree != nil {
+		tree.OwnPaths = true
+	}
+	return tree
+}
+
+// OnlyLocalCopies reports whether a pool has replicas, and all of them are local copies. It may then be away.
+func (s *state) OnlyLocalCopies(hostID, pool string) (only bool) {
+	for r := range s.ReplicasOnHost(hostID) {
+		if r.GetPool() != pool {
+			continue
+		}
+		if only = IsLocalCopy(r); !only {
+			break
+		}
+	}
+	return only
 }

@@ -84,7 +84,7 @@ func (tx *txn) followMove(s *tarnv1.Share, next *tarnv1.Replica, t *raftv1.Repli
 	return tx.saveShare(s, moved)
 }
 
-// HasOnePath reports whether all replicas of a share are mounted at the same path, so that a host can have only one.
+// HasOnePath reports whether all replicas of a share are mounted at the same path, except for local copies.
 func HasOnePath(s *tarnv1.Share) bool {
 	return s.GetPath() != "" || s.GetTree().GetContainer() && !s.GetTree().GetOwnPaths()
 }

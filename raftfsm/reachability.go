@@ -73,7 +73,7 @@ func (s *state) Unreachable(share *tarnv1.Share) func(h *tarnv1.Host, zone strin
 // ReplicaUnreachable returns why clients could not reach a replica if it were active; "" if they
 // could.
 func (s *state) ReplicaUnreachable(share *tarnv1.Share, r *tarnv1.Replica) string {
-	if !WantsAddress(share) || IsOffsite(r) {
+	if !WantsAddress(share) || MayBeAway(r) {
 		return ""
 	}
 	h, _ := s.Host(r.GetHostId())

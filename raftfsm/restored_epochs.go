@@ -35,7 +35,7 @@ func (s *state) unsettle() {
 		next.Fencing.UnheardReplicaIds = nil
 		next.ScheduledToBeDeletedAt = nil // the share may have been undeleted after the backup
 		for _, r := range s.ReplicasOfShare(share.GetId()) {
-			if !IsOffsite(r) {
+			if !MayBeAway(r) {
 				next.Fencing.UnheardReplicaIds = append(next.Fencing.UnheardReplicaIds, r.GetId())
 			}
 		}

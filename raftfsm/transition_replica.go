@@ -126,7 +126,7 @@ func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	if t.AppliedSizeGib != nil {
 		next.AppliedSizeGib = t.GetAppliedSizeGib()
 	}
-	if t.GetSyncedAt() != nil && IsOffsite(next) {
+	if t.GetSyncedAt() != nil && MayBeAway(next) {
 		next.Offsite.SyncedAt = t.GetSyncedAt()
 	}
 	if t.HeadGuid != nil {
@@ -176,7 +176,7 @@ func (tx *txn) mayBeInSync(r *tarnv1.Replica) bool {
 		return false
 	}
 	for snap := range tx.s.SnapshotsOfShare(r.GetShareId()) {
-		if snap.GetDeleting() || IsOffsite(r) || tx.s.measuredStatus(snap) != tarnv1.Status_STATUS_AVAILABLE {
+		if snap.GetDeleting() || MayBeAway(r) || tx.s.measuredStatus(snap) != tarnv1.Status_STATUS_AVAILABLE {
 			continue
 		}
 		i, ok := tx.s.InstanceOn(snap.GetId(), r.GetId())

@@ -194,5 +194,5 @@ func takesPartInAccess(r *tarnv1.Replica) bool {
 	case tarnv1.Status_STATUS_CREATING, tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT:
 		return false
 	}
-	return !isLeaving(r.GetStatus()) && !Managing(r.GetStatus()) && !IsOffsite(r)
+	return !isLeaving(r.GetStatus()) && !Managing(r.GetStatus()) && !MayBeAway(r)
 }

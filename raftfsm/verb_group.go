@@ -132,7 +132,7 @@ func (tx *txn) addMemberCopy(m *tarnv1.Share, beside *tarnv1.Replica) bool {
 	if !HasData(beside) || tx.s.Beside(m, beside) != nil || tx.checkReplicable(m) != nil || tx.checkPlace(asked, m, host) != nil {
 		return false
 	}
-	if !IsOffsite(beside) && tx.addInstances(m, asked.GetId(), tx.derivedInstances(m, asked.GetId())) != nil {
+	if !MayBeAway(beside) && tx.addInstances(m, asked.GetId(), tx.derivedInstances(m, asked.GetId())) != nil {
 		return false
 	}
 	r := tx.newReplica(asked, m, host)

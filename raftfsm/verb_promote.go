@@ -45,6 +45,12 @@ func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.R
 	if err := tx.checkPromotable(s, r, c); err != nil {
 		return nil, err
 	}
+	if IsLocalCopy(r) {
+		var err *Error
+		if s, r, err = tx.enlist(s, r); err != nil {
+			return nil, err
+		}
+	}
 	if c.GetCatchUp() && tx.s.minVersion > baseVersion {
 		tx.prepare(s, r, c, actor)
 		return r, nil

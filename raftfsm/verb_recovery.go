@@ -67,7 +67,7 @@ func (tx *txn) recoverShare(s *tarnv1.Share, source *tarnv1.Replica, h *tarnv1.H
 	f.UnknownReplicas = nil
 	tx.saveShare(s, next)
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
-		if r.GetId() != owner.GetId() && !IsOffsite(r) {
+		if r.GetId() != owner.GetId() && !MayBeAway(r) {
 			tx.removeReplica(r) // a dataset that turns up again is an orphan
 		}
 	}

@@ -66,7 +66,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if exists {
 		return nil, refuseForeign()
 	}
-	if !host.GetOffsite() {
+	if !host.GetOffsite() && !IsLocalCopy(asked) {
 		if err := cmp.Or(tx.addInstances(s, asked.GetId(), c.GetSnapshotInstanceIds()), tx.connectReplica(s, asked, host)); err != nil {
 			return nil, err
 		}
@@ -246,9 +246,9 @@ func (tx *txn) passOwnership(s *tarnv1.Share, r *tarnv1.Replica) {
 	tx.saveShare(s, next)
 }
 
-// condemn marks a replica deleting, or removes it with force. An off-site one is always removed.
+// condemn marks a replica deleting, or removes it with force. One that may be away is always removed.
 func (tx *txn) condemn(r *tarnv1.Replica, force bool) *tarnv1.Replica {
-	if force || IsOffsite(r) {
+	if force || MayBeAway(r) {
 		tx.orderRemoval(r)
 		tx.removeReplica(r)
 		return r

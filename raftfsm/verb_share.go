@@ -214,7 +214,9 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		r.KeepsEarlier = asked.GetKeepsEarlier()
 	}
 	if h.GetOffsite() {
-		r.Offsite, r.Keep, r.Container = offsiteSettings(asked.GetOffsite()), cmp.Or(r.GetKeep(), extraspec.OffsiteKeep), ""
+		r.Offsite, r.Keep, r.Container = offsiteSettings(asked.GetOffsite(), false), cmp.Or(r.GetKeep(), extraspec.OffsiteKeep), ""
+	} else if IsLocalCopy(asked) {
+		r.Offsite = offsiteSettings(asked.GetOffsite(), true)
 	}
 	return r
 }

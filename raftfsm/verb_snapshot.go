@@ -82,7 +82,7 @@ func (tx *txn) checkSnapshottable(s *tarnv1.Share, asked *tarnv1.Snapshot) *Erro
 func (tx *txn) spreadInstances(snap *tarnv1.Snapshot, ids map[string]string) *Error {
 	s, _ := tx.s.Share(snap.GetShareId())
 	for _, r := range tx.s.ReplicasOfShare(snap.GetShareId()) {
-		if Mirrored(s) && SlotOf(s, r.GetId()).GetState() != SlotComplete || IsOffsite(r) {
+		if Mirrored(s) && SlotOf(s, r.GetId()).GetState() != SlotComplete || MayBeAway(r) {
 			continue
 		}
 		id := ids[r.GetId()]

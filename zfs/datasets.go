@@ -266,7 +266,15 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) (e
 		if ctx.Err() == nil {
 			ctx = context.WithoutCancel(ctx) // a cancelled command may have set its property, and the rest would be skipped
 		}
-		if _, err := h.run(ctx, "set", name, "set", o, name); err != nil {
+		var hidden []mount
+		if o == PropCanMount+"=on" && h.isFuse() && h.launcher == nil { // zfs-fuse remounts the datasets that it sees mounted; OpenZFS does not
+			hidden = fuseMountsBelow(name)
+		}
+		err := withoutMounts(hidden, func() error {
+			_, err := h.run(ctx, "set", name, "set", o, name)
+			return err
+		})
+		if err != nil {
 			return err
 		}
 	}

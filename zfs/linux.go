@@ -5,6 +5,8 @@ package zfs
 import (
 	"cmp"
 	"os"
+	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -146,4 +148,27 @@ func cloneMount(dir string) (*os.File, error) {
 		return nil, os.NewSyscallError("open_tree", err)
 	}
 	return os.NewFile(uintptr(fd), dir), nil
+}
+
+// withoutMounts calls run on a thread whose mount namespace lacks the given mounts, as do the processes that it starts.
+func withoutMounts(hidden []mount, run func() error) error {
+	if len(hidden) == 0 {
+		return run()
+	}
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()            // never unlocked, so the namespace ends with the goroutine
+		if unix.Gettid() == os.Getpid() { // /proc/self shows the main thread's mounts, and that thread never ends
+			done <- withoutMounts(hidden, run)
+			runtime.UnlockOSThread()
+			return
+		}
+		if unix.Unshare(unix.CLONE_NEWNS) == nil && unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") == nil {
+			for _, m := range slices.Backward(hidden) {
+				_ = unix.Unmount(m.dir, unix.MNT_DETACH) // after a failure run sees the mount, and reports its own error
+			}
+		}
+		done <- run()
+	}()
+	return <-done
 }

@@ -16,6 +16,7 @@ const (
 	// A replica that has caught up rests for a part of the time that its RPO and its hours leave.
 	pullsPerRPO  = 8
 	longestPause = 3 * time.Hour
+	localPause   = 5 * time.Minute // the longest of a local copy, whose transfers cost no line
 	// lockedPause is the time between two attempts while a pool is being ejected.
 	lockedPause = 5 * time.Second
 )
@@ -40,6 +41,9 @@ func (p *Pace) Open(a *tarnv1.Assignment) bool { return hoursOf(a).Contains(time
 // Take returns how long the replica has to wait before it pulls. An urgent pull skips the pause, but not the hours.
 func (p *Pace) Take(a *tarnv1.Assignment, urgent bool) time.Duration {
 	pause := min((cmp.Or(a.GetOffsite().GetRpo().AsDuration(), extraspec.OffsiteRPO)-hoursOf(a).Gap())/pullsPerRPO, longestPause)
+	if a.GetOffsite().GetLocal() {
+		pause = min(pause, localPause)
+	}
 	switch left := pause - time.Now().Round(0).Sub(p.caughtUp).Abs(); { // the wall clock counts while the host sleeps
 	case !p.Open(a):
 		return time.Minute

@@ -78,7 +78,8 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 }
 
 func (p Place) isFellow(other Record) bool {
-	return p.Tree != "" && other.Tree == p.Tree && other.Replica != p.Replica
+	pool, _, _ := strings.Cut(p.Dataset, "/") // a second pool may have a copy of the same tree
+	return p.Tree != "" && other.Tree == p.Tree && other.Replica != p.Replica && strings.HasPrefix(other.Dataset, pool+"/")
 }
 
 // fellows returns the records of the other members of a tree.

@@ -175,12 +175,12 @@ func (p *Watch) Status() []zfs.PoolStatus {
 }
 
 // Err returns the problems of all unusable pools, or nil.
-func (p *Watch) Err() error {
+func (p *Watch) Err(except ...string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var problems []error
 	for _, name := range p.Names {
-		if err := p.problems[name]; err != nil && !slices.ContainsFunc(problems, func(told error) bool { return errors.Is(told, err) }) {
+		if err := p.problems[name]; err != nil && !slices.Contains(except, name) && !slices.ContainsFunc(problems, func(told error) bool { return errors.Is(told, err) }) {
 			problems = append(problems, err)
 		}
 	}

@@ -174,6 +174,8 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 	case to.Props[zfs.PropReadOnly] == on:
 		to.Props[zfs.PropReadOnly] = off
 	}
-	to.Mounted = (to.Mounted || l.Active) && to.Path != "" && (!d.Encrypted || d.KeyLoaded)
+	// The copy of a member may have been unmounted with its parent before its state was recorded.
+	automatic := TreeOf(d) != "" && cmp.Or(to.Props[zfs.PropCanMount], on) == on
+	to.Mounted = (to.Mounted || l.Active || automatic) && to.Path != "" && (!d.Encrypted || d.KeyLoaded)
 	return e.Set(ctx, d.Name, map[string]string{naming.MarkWas: to.String()})
 }

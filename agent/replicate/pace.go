@@ -6,7 +6,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Pace decides when a secondary pulls. Only the goroutine of Run calls it.
+// Pace decides when a secondary that may be away pulls. Only the goroutine of Run calls it.
 type Pace interface {
 	// Take returns how long the replica has to wait. With 0 its turn begins, or goes on.
 	Take(a *tarnv1.Assignment, urgent bool) time.Duration
@@ -19,7 +19,8 @@ type Pace interface {
 // next returns the next action. It leaves out the pulls whose turn has not come.
 func (w *Worker) next() action {
 	pace := w.cfg.Pace
-	if w.s.rest = 0; pace == nil {
+	if w.s.rest = 0; pace == nil || w.s.a.GetOffsite() == nil {
+		w.endTurn(false)
 		return w.afterParents(step(&w.s))
 	}
 	if w.s.pulling && !pace.Open(w.s.a) && !w.cfg.Lacks.Resume {

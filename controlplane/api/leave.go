@@ -44,7 +44,7 @@ func endingShares(v *raftfsm.View, hostID string) (all []*tarnv1.EndingShare) {
 		}
 		ending := &tarnv1.EndingShare{Id: share.GetId(), Name: share.GetName()}
 		for _, other := range v.ReplicasOfShare(share.GetId()) {
-			if other.GetHostId() != hostID && raftfsm.HasData(other) && !raftfsm.IsOffsite(other) {
+			if other.GetHostId() != hostID && raftfsm.HasData(other) && !raftfsm.MayBeAway(other) {
 				ending.CopyReplicaId = other.GetId()
 			}
 		}

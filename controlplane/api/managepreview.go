@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -40,6 +41,9 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 		Dataset: cmp.Or(req.GetNewCopy(), req.GetNamedCopy()), Create: req.GetNewCopy() != "", Secondary: true,
 		Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: found.GetInPlace(), Path: found.GetPath(),
 		Keep: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
+	}
+	if there, _ := hostByRef(v, req.GetCopyHost()); there != nil && strings.HasPrefix(out.GetHost(), there.GetName()+"@") {
+		q.Path = "" // a local copy has its own
 	}
 	if m.GetTree() != nil {
 		q.Tree = &tarnv1.Tree{Container: found.GetContainer()}
@@ -90,6 +94,9 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	question := &tarnv1.ManageQuestion{
 		Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: share.GetInPlace(), Path: share.GetPath(),
 		Tree: share.GetTree(),
+	}
+	if raftfsm.IsLocalCopy(cmd.GetCreateReplica().GetReplica()) {
+		question.Path = ""
 	}
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateReplica().GetReplica(), wanted, question, req.GetMaxWait())
 	if err != nil || out.GetFinding().GetObstacle() != "" {

@@ -141,3 +141,16 @@ func (t *tally) checkHeldOrders(h *tarnv1.Host) {
 			"off-site host %s holds back orders to destroy data: %s. Run `tarn offsite list` there to see all of them.", h.GetName(), display.HeldOrders(all))
 	}
 }
+
+// settingsAt returns Replica.offsite for a new replica at place, which may name a host and a pool. A second replica on
+// a host is a local copy if its share is in place, or if it is given such settings.
+func settingsAt(v *raftfsm.View, share *tarnv1.Share, place string, asked *tarnv1.Offsite) *tarnv1.Offsite {
+	name, pool, _ := strings.Cut(place, "#")
+	name, _, _ = strings.Cut(name, "@")
+	h, _ := hostByRef(v, name) // the scheduler reports an unknown host
+	local := v.FitsLocalCopy(share, h.GetId(), pool) && (asked != nil || share.GetInPlace() || share.GetTree() != nil)
+	if asked == nil && !local {
+		return nil
+	}
+	return &tarnv1.Offsite{Rpo: asked.GetRpo(), Hours: asked.GetHours(), RateLimit: asked.GetRateLimit(), Local: local}
+}

@@ -80,6 +80,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 	if err != nil {
 		return nil, nil, err
 	}
+	verb.Replica.Offsite = settingsAt(v, share, onlyHost, req.GetOffsite())
 	return &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: verb}}, &schedule.Request{
 		SizeGiB:          max(share.GetSizeGib(), share.GetPendingSizeGib()),
 		ShareProto:       share.GetShareProto(),
@@ -90,7 +91,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		InPlace:          req.GetFromDataset() != "",
 		Active:           &schedule.PoolRef{HostID: active.GetHostId(), Pool: active.GetPool()},
 		Existing:         existingPlacements(siblings),
-		OnePath:          raftfsm.HasOnePath(share),
+		OnePath:          raftfsm.HasOnePath(share) && !raftfsm.IsLocalCopy(verb.GetReplica()),
 		Unreachable:      v.Unreachable(share),
 	}, nil
 }

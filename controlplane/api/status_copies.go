@@ -28,6 +28,9 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 		return
 	}
 	copies := slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return r.GetId() == owner.GetId() || isBeingRemoved(r) })
+	if slices.ContainsFunc(copies, raftfsm.IsLocalCopy) && t.hasOtherServer(owner) { // a copy on the owner's host dies with that
+		copies = slices.DeleteFunc(copies, func(r *tarnv1.Replica) bool { return raftfsm.IsLocalCopy(r) && r.GetHostId() == owner.GetHostId() })
+	}
 	complete := slices.ContainsFunc(copies, func(r *tarnv1.Replica) bool { return r.GetLaunchedAt() != nil })
 	if raftfsm.Mirrored(s) {
 		complete = len(raftfsm.InSlots(s, raftfsm.SlotComplete)) > 1
@@ -39,7 +42,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1 {
 		return
 	}
-	if (len(replicas) < wanted || slices.ContainsFunc(replicas, raftfsm.IsOffsite)) && wanted > 0 && t.shortfall()(s) != nil {
+	if (len(replicas) < wanted || slices.ContainsFunc(replicas, raftfsm.MayBeAway)) && wanted > 0 && t.shortfall()(s) != nil {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, about: aboutShare(s), command: "tarn runbook share without a copy"},
 			"%s has %d of the %d replicas that tarn:replicas asks for: %s. See `tarn runbook share without a copy`.", t.shareText(s), len(replicas), wanted, ended(t.shortfall()(s).Error()))
 	} else if !complete {
@@ -50,6 +53,16 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	} else {
 		t.checkLongWithoutCopy(s, owner, copies)
 	}
+}
+
+// hasOtherServer reports whether the cluster has a host that could take over from that of r.
+func (t *tally) hasOtherServer(r *tarnv1.Replica) bool {
+	for h := range t.view.Hosts() {
+		if h.GetId() != r.GetHostId() && !h.GetOffsite() {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *tally) addNoCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {

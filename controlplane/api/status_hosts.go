@@ -10,6 +10,7 @@ import (
 	"tarn/controlplane/observe"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // checkMachines counts control-plane nodes and hosts, and finds their problems.
@@ -124,14 +125,16 @@ func (t *tally) checkHostReport(h *tarnv1.Host, seen *observe.HostSeen) {
 	}
 }
 
-// PoolAway reports whether a pool of that health has left its off-site host, as rotated disks do.
-func PoolAway(h *tarnv1.Host, health string) bool { return h.GetOffsite() && health == "UNAVAIL" }
+// PoolAway reports whether a pool of that health has left its host as rotated disks do, which is no problem.
+func PoolAway(v *raftfsm.View, h *tarnv1.Host, pool, health string) bool {
+	return health == "UNAVAIL" && (h.GetOffsite() || v.OnlyLocalCopies(h.GetId(), pool))
+}
 
 func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen) {
 	report := seen.Pools[p.GetName()]
 	about := &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_POOL, Id: h.GetId(), Name: h.GetName() + "#" + p.GetName()}
 	free, total := report.GetFreeCapacityGib(), report.GetTotalCapacityGib()
-	if health := report.GetHealth(); health != "" && health != "ONLINE" && !PoolAway(h, health) {
+	if health := report.GetHealth(); health != "" && health != "ONLINE" && !PoolAway(t.view, h, p.GetName(), health) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, about: about, since: timestampOrNil(seen.LostPools[p.GetName()]), command: "tarn doctor"},
 			"pool %s of host %s is not healthy: ZFS reports it as %s. Run `tarn doctor` there.", p.GetName(), h.GetName(), health)
 	}

@@ -114,7 +114,7 @@ func (c *core) freshReport(r *tarnv1.Replica, now time.Time) *tarnv1.ReplicaRepo
 func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv1.ReplicaError) {
 	e, inError := cmp.Or(reported, r.GetError()), r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR
 	away := e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE || e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE
-	if e == nil && !inError || away && raftfsm.IsOffsite(r) && r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+	if e == nil && !inError || away && raftfsm.MayBeAway(r) && r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
 		return
 	}
 	if !t.who.IsOperator() {
@@ -186,7 +186,7 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 	}
 	lag := seen.GetLag().AsDuration()
 	filling := Filling(s, r)
-	if lag > t.out.GetWorstLag().AsDuration() && !filling && !raftfsm.IsOffsite(r) {
+	if lag > t.out.GetWorstLag().AsDuration() && !filling && !raftfsm.MayBeAway(r) {
 		t.out.WorstLag, t.out.WorstLagReplicaId = durationpb.New(lag), r.GetId()
 	}
 	if lag > 0 && report.GetMirror().GetFull() {
@@ -201,7 +201,7 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 }
 
 func promiser(r *tarnv1.Replica) string {
-	if raftfsm.IsOffsite(r) {
+	if raftfsm.MayBeAway(r) {
 		return "its off-site RPO is"
 	}
 	return "its RPO is"

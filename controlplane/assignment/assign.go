@@ -145,7 +145,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	if a.Role == tarnv1.Role_ROLE_SECONDARY {
 		a.Source = f.source(cmp.Or(fencing.GetRecoveringFrom(), fencing.GetOwnerReplicaId()))
 	}
-	if raftfsm.IsOffsite(r) {
+	if raftfsm.MayBeAway(r) {
 		f.fillOffsite(a, r)
 	}
 	return a

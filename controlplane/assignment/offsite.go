@@ -8,11 +8,14 @@ import (
 	"tarn/raftfsm"
 )
 
-// fillOffsite adapts the assignment of an off-site replica. Its host learns nothing about clients. In a recovery
+// fillOffsite adapts the assignment of a replica that may be away. Its host learns nothing about clients. In a recovery
 // it receives nothing, and the new owner may pull from it.
 func (f *facts) fillOffsite(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	own := r.GetOffsite()
-	a.Offsite, a.Exports = &tarnv1.Offsite{Rpo: own.GetRpo(), Hours: own.GetHours()}, nil
+	a.Offsite, a.Exports = &tarnv1.Offsite{Rpo: own.GetRpo(), Hours: own.GetHours(), Local: own.GetLocal()}, nil
+	if own.GetLocal() { // it is not mounted, and the share's path is taken on its host
+		a.ReplicationType, a.Path, a.Tree = tarnv1.ReplicationType_REPLICATION_TYPE_DR, "", raftfsm.WithOwnPaths(a.GetTree())
+	}
 	a.Options.RateLimit = cmp.Or(own.GetRateLimit(), a.GetOptions().GetRateLimit())
 	for _, s := range f.snapshots {
 		if !s.GetDeleting() && s.GetGuid() != 0 {

@@ -128,7 +128,7 @@ func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
 	host, _ := r.view.Host(rep.GetHostId())
 	_, poolLost := r.poolLost(rep)
 	switch {
-	case rep.GetId() == s.owner() || raftfsm.IsOffsite(rep) || raftfsm.ShownStatus(rep) != tarnv1.Status_STATUS_AVAILABLE || poolLost:
+	case rep.GetId() == s.owner() || raftfsm.MayBeAway(rep) || raftfsm.ShownStatus(rep) != tarnv1.Status_STATUS_AVAILABLE || poolLost:
 		return false
 	case host.GetState() != tarnv1.HostState_HOST_STATE_UP || draining(host) || !r.obs.Heard(rep.GetHostId()):
 		return false

@@ -12,12 +12,12 @@ import (
 	"tarn/raftfsm"
 )
 
-// atHome returns the replicas that are not off-site.
+// atHome returns the replicas that are neither off-site nor local copies.
 func (s *shareFacts) atHome() []*tarnv1.Replica {
-	if !slices.ContainsFunc(s.replicas, raftfsm.IsOffsite) {
+	if !slices.ContainsFunc(s.replicas, raftfsm.MayBeAway) {
 		return s.replicas
 	}
-	return slices.DeleteFunc(slices.Clone(s.replicas), raftfsm.IsOffsite)
+	return slices.DeleteFunc(slices.Clone(s.replicas), raftfsm.MayBeAway)
 }
 
 // offsiteInSync reports whether an off-site replica is within its RPO, wherever its host is. It records in t when

@@ -220,7 +220,7 @@ func (r *round) measuredState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1
 	switch {
 	case fatal(report):
 		return tarnv1.ReplicaState_REPLICA_STATE_ERROR
-	case raftfsm.IsOffsite(rep) && status == tarnv1.Status_STATUS_AVAILABLE:
+	case raftfsm.MayBeAway(rep) && status == tarnv1.Status_STATUS_AVAILABLE:
 		if r.offsiteInSync(s, rep, report, t) {
 			return inSync
 		}

@@ -100,6 +100,9 @@ func (r *replication) findHosts(ctx context.Context) (err error) {
 		return err
 	}
 	name, _ := cutPool(r.req.GetFromHost())
+	if (name == r.to.GetName() || name == r.to.GetId() || name == "" && len(all.GetHosts()) == 1) && !r.to.GetOffsite() {
+		return r.chooseSecondPool()
+	}
 	others := slices.DeleteFunc(all.GetHosts(), func(h *tarnv1.Host) bool { return h.GetId() == r.to.GetId() || h.GetOffsite() })
 	for _, h := range others {
 		if name == h.GetName() || name == h.GetId() || name == "" && len(others) == 1 {
@@ -107,8 +110,20 @@ func (r *replication) findHosts(ctx context.Context) (err error) {
 			return nil
 		}
 	}
-	return refuse(connect.CodeInvalidArgument, "which host has %s? It has to be another one than %s", r.req.GetDataset(), r.to.GetName()).
+	return refuse(connect.CodeInvalidArgument, "which host has %s?", r.req.GetDataset()).
 		next("give --from with a name of `tarn host list`")
+}
+
+// chooseSecondPool prepares a local copy, on another pool of the dataset's host.
+func (r *replication) chooseSecondPool() error {
+	r.from = r.to
+	source, _, _ := strings.Cut(r.req.GetDataset(), "/")
+	named, _, _ := strings.Cut(cmp.Or(r.req.GetInto(), r.copyDataset()), "/")
+	if r.pool = cmp.Or(r.pool, named); r.pool == "" || r.pool == source {
+		return refuse(connect.CodeInvalidArgument, "%s is on host %s already", r.req.GetDataset(), r.to.GetName()).
+			next("name another host, or a second pool of this one: --to %s#POOL", r.to.GetName())
+	}
+	return nil
 }
 
 // findShare returns the share that was adopted from the dataset, or nil if there is none.

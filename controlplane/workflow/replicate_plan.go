@@ -31,6 +31,9 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	if r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())
 	}
+	if _, below, _ := strings.Cut(r.req.GetDataset(), "/"); r.from == r.to && r.req.GetCopy()+r.req.GetInto() == "" {
+		r.req.Into = path.Join(r.pool, cmp.Or(below, r.req.GetDataset())) // a search for the copy would find the dataset itself
+	}
 	r.findInto(ctx, ask)
 	plan.Preview, err = r.preview(ctx, ask)
 	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {

@@ -26,8 +26,9 @@ type treeRun struct {
 	files map[string]bool
 }
 
-// The schedules of TestChaos, while members are created, renamed and destroyed. The members always have one owner.
-// Afterwards the copy has the owner's datasets, and no file is gone from the disks.
+// The schedules of TestChaos, while members are created, renamed, swapped and destroyed. The members always have one
+// owner, and no copy has the file of another member. Afterwards the copy has the owner's datasets, and no file is gone
+// from the disks.
 func TestChaosOfATree(t *testing.T) {
 	r := &treeRun{chance: rand.New(rand.NewPCG(suite.seed, 0)), files: map[string]bool{}}
 	r.run = &run{arena: newArena(t, dev.Options{Servers: servers, Agents: 2, Zones: 2, Storage: "zfs"}), counts: map[string]int{}, discarded: map[string]bool{}}
@@ -82,7 +83,7 @@ func (r *treeRun) plant() error {
 			return err
 		}
 	}
-	_, err := r.on("agent1", "zfs create $T; zfs create $T/a; zfs create $T/a/b; zfs create $T/c")
+	_, err := r.on("agent1", `n=0; for d in "" /a /a/b /c /e; do n=$((n+1)); zfs create $T$d; echo $n >$M$d/d0-0$n.file; done`)
 	if err == nil {
 		err = eventually(r.t.Context(), patience, func(ctx context.Context) error { // the log has to reach its version
 			return r.tarn(ctx, "replicate -r "+r.root("agent1")+" --from agent1 --to agent2 --into "+r.root("agent2")+" --own-paths --yes")
@@ -146,7 +147,7 @@ func (r *treeRun) datasets(host string) ([]string, error) {
 	return strings.Fields(strings.ReplaceAll(out, r.root(host), "")), err
 }
 
-// change creates, renames or destroys a dataset. Each may be refused, as while the group is stopped.
+// change creates, renames, swaps or destroys a dataset. Each may be refused, as while the group is stopped.
 func (r *treeRun) change(name string) {
 	host := r.owner()
 	all, err := r.datasets(host)
@@ -155,14 +156,21 @@ func (r *treeRun) change(name string) {
 	}
 	all = append(all, "")
 	one, free := all[r.chance.IntN(len(all))], all[r.chance.IntN(len(all))]+"/"+name
-	kind := []string{"create", "create", "rename", "destroy"}[r.chance.IntN(4)]
+	kind := []string{"create", "create", "rename", "swap", "destroy"}[r.chance.IntN(5)]
 	switch {
 	case one == "" || kind == "create":
 		kind = "create"
 		_, err = r.on(host, "mountpoint $M"+filepath.Dir(free)+"; zfs create $T"+free+"; echo "+name+" >$M"+free+"/"+name+".file; zfs snapshot $T"+free+"@written")
 		r.files[name+".file"] = err == nil
 	case kind == "rename":
-		_, err = r.on(host, "zfs rename $T"+one+" $T"+free+" || zfs rename $T"+one+" $T"+free) // zfs-fuse is busy for a moment after an unmount
+		_, err = r.on(host, rename(one, free))
+	case kind == "swap":
+		others := slices.DeleteFunc(slices.Clone(all), func(d string) bool { return strings.HasPrefix(d+"/", one+"/") || strings.HasPrefix(one+"/", d+"/") })
+		if len(others) == 0 {
+			return
+		}
+		free = others[r.chance.IntN(len(others))]
+		_, err = r.on(host, rename(one, "/"+name)+rename(free, one)+rename("/"+name, free))
 	default:
 		for _, below := range all {
 			if strings.HasPrefix(below+"/", one+"/") {
@@ -184,6 +192,45 @@ func (r *treeRun) change(name string) {
 	r.count(kind, 1)
 }
 
+// rename tries twice, since zfs-fuse is busy for a moment after an unmount.
+func rename(from, to string) string {
+	return fmt.Sprintf("zfs rename $T%[1]s $T%[2]s || zfs rename $T%[1]s $T%[2]s; ", from, to)
+}
+
+// filesByShare prints a share's id and the files in the newest snapshot, for each replica and divergent copy.
+const filesByShare = `zfs get -rH -s local -o name,value tarn:share ${T%%/*} | grep -v @ | while read -r d share; do
+	newest=$(zfs list -rH -t snapshot -s createtxg -o name $d | grep "^$d@" | tail -1)
+	[ -z "$newest" ] || echo $share $(zfs send $newest | grep -aoE 'd[0-9]+-[0-9]+[.]file' | sort -u); done`
+
+// mixedUp reports a file that is in the datasets of two members. Each file was written into one dataset.
+func (r *treeRun) mixedUp(ctx context.Context) error {
+	all, err := r.members(ctx)
+	if err != nil {
+		return err
+	}
+	memberOf := map[string]string{}
+	for _, host := range r.names(dev.Agent) {
+		out, err := r.on(host, filesByShare)
+		if err != nil {
+			return err
+		}
+		for line := range strings.Lines(out) {
+			share, files, _ := strings.Cut(strings.TrimSpace(line), " ")
+			if !slices.ContainsFunc(all, func(m *tarnv1.Share) bool { return m.GetId() == share }) {
+				continue // a former member's dataset may have joined again
+			}
+			for file := range strings.FieldsSeq(files) {
+				if other := memberOf[file]; other != "" && other != share && strings.HasSuffix(file, ".file") {
+					return fmt.Errorf("%s is in the members %s and %s; %s has\n%s", file, other, share, host, out)
+				}
+				memberOf[file] = share
+			}
+		}
+	}
+	r.count("files that were found in one member only", len(memberOf))
+	return nil
+}
+
 func (r *treeRun) schedule(n int) {
 	steps := plan(suite.seed, n, 1)
 	r.t.Logf("schedule %d: %s", n, describe(steps))
@@ -200,6 +247,9 @@ func (r *treeRun) schedule(n int) {
 	err := r.mend()
 	if err == nil {
 		err = eventually(r.t.Context(), 2*patience, r.whole)
+	}
+	if err == nil {
+		err = r.mixedUp(r.t.Context())
 	}
 	r.countMu.Lock()
 	defer r.countMu.Unlock()
@@ -257,12 +307,13 @@ func (r *treeRun) moveAndCompare() error {
 	const list = "cd $M; find . -type f | sort | xargs -r grep -H ."
 	_, copies := r.seen.owner(r.shares[0])
 	to := hostOf(copies[0])
+	mounts, _ := r.on(r.owner(), "grep $M /proc/self/mountinfo") // only for the message
 	before, err := r.on(r.owner(), list)
 	if err = errors.Join(err, r.tarn(r.t.Context(), "group promote tree --wait --timeout 2m --to "+to)); err != nil {
 		return err
 	}
 	if after, err := r.on(to, list); err != nil || after != before {
-		return fmt.Errorf("the files were\n%s\nand are after a planned promotion\n%s%v", before, after, err)
+		return fmt.Errorf("the files were\n%s\nand are after a planned promotion\n%s%v\nThe former owner had mounted\n%s", before, after, err, mounts)
 	}
 	var streams string
 	for _, host := range r.names(dev.Agent) {

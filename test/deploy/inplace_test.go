@@ -34,39 +34,48 @@ func (s *site) recipe(n int, file string) string {
 		s.t.Fatal(err)
 	}
 	text, _, _ := strings.Cut(strings.Split(string(page), "```ini\n")[n], "```")
-	return "mkdir -p " + path.Dir(file) + "; cat >>" + file + " <<EOF\n" + strings.Replace(text, "/17/", "/$(ls /usr/lib/postgresql | tail -1)/", 1) + "EOF\n"
+	return "mkdir -p " + path.Dir(file) + "; cat >>" + file + " <<EOF\n" + text + "EOF\n"
+}
+
+// debianCluster returns a script that moves Debian's PostgreSQL cluster to a new dataset, and starts it.
+func debianCluster(dataset string) string {
+	return `mv /var/lib/postgresql /var/lib/before; zfs create -o mountpoint=/var/lib/postgresql ` + dataset + `; cp -a /var/lib/before/. /var/lib/postgresql
+		rm -rf /var/log/postgresql/*; systemctl start postgresql@$(ls /etc/postgresql | tail -1)-main`
 }
 
 // programs moves PostgreSQL and Samba with their data, by the recipes of the manual.
 func programs(s *site, s1, s2 *server) {
-	s1.sh(`zfs create -o mountpoint=/var/lib/mydb tank/db; chown postgres: /var/lib/mydb; cd /; bin=$(ls -d /usr/lib/postgresql/*/bin | tail -1)
-		runuser -u postgres -- $bin/initdb -N /var/lib/mydb/data; systemd-run --unit before --uid postgres -p KillSignal=SIGINT $bin/postgres -D /var/lib/mydb/data`)
+	version := strings.TrimSpace(s1.sh("ls /etc/postgresql | tail -1"))
+	unit := "postgresql@" + version + "-main"
+	s1.sh(debianCluster("tank/db"))
 	s1.until(psql + `"create table t as select 'before' as step"`)
 	started := s1.sh(psql + "'select pg_postmaster_start_time()'")
-	s1.refuses("tarn replicate tank/db --to s2", "tarn allow-dataset tank/db /var/lib/mydb")
+	s2.types("systemctl stop postgresql@17-main.service", "17", version)
+	s2.types("mv /var/lib/postgresql /var/lib/postgresql.unused")
+	s1.refuses("tarn replicate tank/db --to s2", "tarn allow-dataset tank/db /var/lib/postgresql")
+	s2.types("tarn allow-dataset tank/db /var/lib/postgresql")
+	s.says(s1.types("tarn replicate tank/db --to s2"), "stays mounted at /var/lib/postgresql with its files open")
 	for _, v := range []*server{s1, s2} {
-		v.types("tarn allow-dataset tank/db /var/lib/mydb")
-		v.sh(s.recipe(1, "/etc/systemd/system/mydb.service") + s.recipe(2, "/etc/samba/smb.conf") + s.recipe(3, "/etc/systemd/system/smbd.service.d/tarn.conf"))
+		v.sh(s.recipe(1, "/etc/systemd/system/"+unit+".service.d/tarn.conf") + s.recipe(2, "/etc/samba/smb.conf") + s.recipe(3, "/etc/systemd/system/smbd.service.d/tarn.conf"))
+		v.types("echo manual >/etc/postgresql/17/main/start.conf", "17", version)
+		v.types("systemctl add-wants tarn-share@db.target postgresql@17-main.service", "17", version)
 		v.sh("printf 'secret\\nsecret\\n' | smbpasswd -sa root")
 		v.types("systemctl disable smbd.service")
 		v.types("systemctl add-wants tarn-share@home.target smbd.service")
 	}
-	s2.types("systemctl enable mydb.service")
-	s.says(s1.types("tarn replicate tank/db --to s2"), "stays mounted at /var/lib/mydb with its files open")
 	s.says(s1.sh(psql+"'select pg_postmaster_start_time()'"), started)
-	s1.types("systemctl enable mydb.service")
-	s1.sh("systemctl stop before; systemctl start mydb; " + psql + `"insert into t values ('planned')"`)
-	s2.refuses("systemctl start mydb", "dependency")
+	s1.sh(psql + `"insert into t values ('planned')"`)
+	s2.refuses("systemctl start "+unit, "dependency")
 
 	s1.types("tarn replica promote db/s2 --wait")
 	s.says(s2.until(psql+"'table t'"), "before\nplanned")
-	s1.sh("! systemctl is-active mydb tarn-share@db.target")
-	s2.sh("journalctl -u mydb | grep 'database system was shut down'; test \"$(zfs get -H -o value setuid,devices,sharenfs tank/db | sort -u)\" = off")
+	s1.sh("! systemctl is-active " + unit + " tarn-share@db.target")
+	s2.sh("grep -r 'database system was shut down' /var/log/postgresql; test \"$(zfs get -H -o value setuid,devices,sharenfs tank/db | sort -u)\" = off")
 	s1.sh("tarn replica promote home/s2 --wait")
 	s2.until("smbclient //localhost/home -U root%secret -c 'get old /tmp/old; put /tmp/old smb' && grep old /tank/home/smb")
 
-	s2.sh("systemctl stop tarn-agent; ! systemctl is-active mydb smbd")
-	s2.refuses("touch /var/lib/mydb/stray", "Operation not permitted")
+	s2.sh("systemctl stop tarn-agent; ! systemctl is-active smbd " + unit)
+	s2.refuses("touch /var/lib/postgresql/stray", "Operation not permitted")
 	s2.sh("systemctl start tarn-agent")
 	s2.until(psql + `"insert into t values ('forced')"`)
 	s2.sh("tarn replica resync db/s1 --wait")
@@ -74,8 +83,8 @@ func programs(s *site, s1, s2 *server) {
 	// With a lease and an agent that hangs, only the dead-man can end the server's writes.
 	s2.sh("tarn share set db -e tarn:on_isolation=stop")
 	s2.until("tarn share show db -o json >/tmp/share && ! grep -E 'ON_ISOLATION_(SERVE|ENDING)' /tmp/share")
-	s2.sh("systemctl kill -s STOP mydb; systemctl kill --kill-who=main -s STOP tarn-agent")
-	s2.until("systemctl show -p ExecMainStatus mydb | grep =9 && ! pgrep -x postgres")
+	s2.sh("systemctl kill -s STOP " + unit + "; systemctl kill --kill-who=main -s STOP tarn-agent")
+	s2.until("systemctl show -p ExecMainStatus " + unit + " | grep =9 && ! pgrep -x postgres")
 	s2.off()
 	s1.types("tarn takeover --s2-is-off")
 	s.says(s1.until(psql+"'table t'"), "before\nplanned\nforced")

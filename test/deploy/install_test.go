@@ -22,7 +22,8 @@ func TestInstall(t *testing.T) {
 	g, deb := readGuide(t), debs(t, "1.0")[0]
 	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees,
 		"history": keptHistory, "leaving": leaving}
-	told := make(chan bool, len(stories)+1)
+	fresh := map[string]func(*site){"offsite": offsite, "from syncoid": fromSyncoid, "new disks": newDisks, "second pool": secondPool}
+	told := make(chan bool, len(stories)+len(fresh))
 	t.Cleanup(func() {
 		for command, ran := range g.ran {
 			if !ran && len(told) == cap(told) {
@@ -30,11 +31,13 @@ func TestInstall(t *testing.T) {
 			}
 		}
 	})
-	t.Run("offsite", func(t *testing.T) {
-		t.Parallel()
-		offsite(newSite(t, g, deb))
-		told <- true
-	})
+	for name, story := range fresh {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			story(newSite(t, g, deb))
+			told <- true
+		})
+	}
 	for name, story := range stories {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

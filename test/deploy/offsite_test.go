@@ -160,3 +160,37 @@ func (v *server) feed(script, data string) {
 		v.t.Fatalf("%s: %v: %s", script, err, out)
 	}
 }
+
+// secondPool has one server, whose copies on a second pool go away, come back, and outlive the first pool.
+func secondPool(s *site) {
+	s1 := s.add("s1", 1, true)
+	s1.sh(`truncate -s 4G /var/usb; zpool create usb /var/usb; for d in photos users users/ann; do zfs create tank/$d; echo $d >/tank/$d/file; done`)
+	s1.types("tarn setup --pool tank")
+	s1.types("tarn setup --pool usb")
+	s1.until("tarn pool list | grep usb")
+	s1.refuses("tarn replicate tank/photos --to s1", "--to s1#POOL")
+	s.says(s1.types("tarn replicate tank/photos --to s1#usb"), "the local copy usb/photos", "not from that of s1")
+	s1.sh("tarn replicate -r tank/users --to s1#usb")
+	s1.until("tarn check")
+	s1.refuses("tarn pool eject tank", "active replica")
+
+	s1.sh("tarn pool eject usb; echo later | tee -a /tank/photos/file /tank/users/ann/file")
+	s1.until("tarn pool list | grep 'usb.*UNAVAIL'")
+	s1.sh("tarn snapshot create photos --name away --wait; tarn access allow photos 192.0.2.0/24 --wait; tarn check; tarn doctor")
+	s1.sh("tarn replica set photos/s1#usb --rpo 2s")
+	s1.until("tarn status | grep 'photos.*RPO'")
+	s1.sh("tarn replica set photos/s1#usb --rpo 7d; zpool import -d /var usb")
+	s1.until("tarn replica resync photos/s1#usb --wait && tarn replica resync users/s1#usb --wait")
+
+	s1.sh("zfs snapshot usb@kept") // zfs-fuse forgets what was only synced
+	s1.off()
+	s1.storage = false
+	s1.on()
+	s1.sh("rm /var/tank")
+	s1.pools()
+	s1.until("tarn pool list | grep 'usb.*ONLINE'")
+	s1.types("tarn replica promote photos/s1#usb --force --reason 'tank is lost' --wait")
+	s1.sh("tarn group promote users --to s1#usb --force --reason 'tank is lost' --wait")
+	s.says(s1.sh("cat /usb/photos/file /usb/users/ann/file; touch /usb/photos/new /usb/users/ann/new"), "photos\nlater\nusers/ann\nlater")
+	s1.sh("tarn snapshot show away | grep available")
+}

@@ -46,11 +46,11 @@ func (c *offsiteMount) Run(ctx context.Context, a *local.App) error {
 	return local.MountOffsite(ctx, a, c.Share, c.Dir, at)
 }
 
-// offsiteFlags are the settings of a replica on an off-site host.
+// offsiteFlags are the settings of a replica that may be away.
 type offsiteFlags struct {
-	RPO       string `name:"rpo" help:"Off-site only: how far the replica may be behind, up to 30d. Defaults to 24h." placeholder:"DURATION"`
-	Hours     string `help:"Off-site only: when it receives, by its host's clock, as in 22:00-06:00; or always." placeholder:"FROM-TO"`
-	RateLimit string `help:"Off-site only: bytes per second, as in 2M; 0 selects the share's limit." placeholder:"RATE"`
+	RPO       string `name:"rpo" help:"Off-site and local copies: how far the replica may be behind, up to 30d. Defaults to 24h." placeholder:"DURATION"`
+	Hours     string `help:"Off-site and local copies: when it receives, by its host's clock, as in 22:00-06:00; or always." placeholder:"FROM-TO"`
+	RateLimit string `help:"Off-site and local copies: bytes per second, as in 2M; 0 selects the share's limit." placeholder:"RATE"`
 }
 
 func (f offsiteFlags) given() bool { return f != offsiteFlags{} }
@@ -104,6 +104,9 @@ func offsiteText(r *tarnv1.Replica) string {
 		return ""
 	}
 	text := "RPO " + display.Duration(o.GetRpo()) + ", receives " + cmp.Or(o.GetHours(), "at any time")
+	if o.GetLocal() {
+		text = "a local copy, which is lost with its host; " + text
+	}
 	if o.GetRateLimit() > 0 {
 		text += ", at most " + bytesText(o.GetRateLimit()) + "/s"
 	}

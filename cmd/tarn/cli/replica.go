@@ -55,7 +55,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Used", func(r *tarnv1.Replica) string { return bytesText(r.GetObserved().GetUsedBytes()) }},
 		{"Head", headText},
 		{"Own policy", (*tarnv1.Replica).GetKeep},
-		{"Off-site", offsiteText},
+		{"May be away", offsiteText},
 		{"History", func(r *tarnv1.Replica) string { return extentText(r.GetObserved().GetHistory()) }},
 		{"Key", func(r *tarnv1.Replica) string { return keyText(r.GetObserved()) }},
 		{"Mountpoint", func(r *tarnv1.Replica) string { return r.GetObserved().GetMountpoint() }},

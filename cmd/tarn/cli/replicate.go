@@ -26,7 +26,7 @@ type replicateCmd struct {
 	Dataset   string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
 	Recursive bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree."`
 	Exclude   []string      `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
-	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
+	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
 	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
 	Copy      string        `help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
@@ -240,7 +240,10 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		fmt.Fprintf(w, "  changed on %s since the last snapshot, perhaps only by a mount: %s\n", to, command.Plural(n, "dataset"))
 		fmt.Fprintf(w, "  those changes are kept as divergent copies, until `tarn replica divergent purge %s --reason WHY`\n", shellWord(req.GetName()))
 	}
-	if c.Recursive {
+	if host, _, _ := strings.Cut(to, "#"); host == req.GetFromHost() {
+		fmt.Fprintf(w, "  the local copy %s may be away for a day, and is mounted only by a promotion\n", cmp.Or(req.GetInto(), req.GetCopy()))
+		fmt.Fprintf(w, "  it protects from the loss of a pool, but not from that of %s\n", host)
+	} else if c.Recursive {
 		fmt.Fprintf(w, "  the copies are below %s, and are mounted only by a promotion\n", cmp.Or(req.GetInto(), req.GetCopy()))
 	} else if at := plan.GetPreview().GetFinding().GetPath(); at != "" {
 		fmt.Fprintf(w, "  the copy is the dataset %s, and is mounted at %s, too\n", cmp.Or(req.GetInto(), req.GetCopy()), command.Printable(at))

@@ -14,7 +14,6 @@ import (
 	"tarn/agent"
 	"tarn/agent/offsite"
 	"tarn/cmd/tarn/command"
-	"tarn/cmd/tarn/install"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/notify"
 	"tarn/internal/display"
@@ -231,31 +230,5 @@ func (c *OffsiteNotifyCmd) Run(ctx context.Context, a *App) (err error) {
 		}
 		fmt.Fprintf(a.Stderr, "a test message was sent; the next comes when home is silent for %s, or orders a deletion\n", time.Duration(b.cfg.Offsite.Silence))
 		return b.SetReceiver(c.URL)
-	})
-}
-
-// PoolEjectCmd is `tarn pool eject`.
-type PoolEjectCmd struct {
-	Pool string `arg:"" help:"Name of a pool of this off-site host."`
-}
-
-// Run waits for the pool's transfers, and exports it.
-func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
-	return onBox(func(b box) error {
-		if !slices.ContainsFunc(b.cfg.Pools, func(p agent.PoolConfig) bool { return p.Name == c.Pool }) {
-			return command.Fail(command.ExitNotFound, "tarn has no pool %s on this host", c.Pool).Next("`tarn doctor` lists its pools")
-		}
-		lock, err := offsite.LockPool(ctx, b.Dir, c.Pool, func() {
-			fmt.Fprintln(a.Stderr, "waiting for the transfers to the pool; `tarn replica list` at home shows how far they are")
-		})
-		if err != nil {
-			return err
-		}
-		defer lock.Close() //nolint:errcheck // it was not written
-		if err := install.ExportPool(ctx, c.Pool); err != nil {
-			return command.Fail(command.ExitFailure, "%w", err).Next("`zpool list` shows whether it is imported, and `zfs mount` which of its datasets are mounted")
-		}
-		fmt.Fprintf(a.Stderr, "pool %s is exported, and its disks can be taken out; after `zpool import %[1]s` it goes on by itself\n", c.Pool)
-		return nil
 	})
 }

@@ -9857,7 +9857,7 @@ func (x *TreeDataset) GetEncrypted() bool {
 	return false
 }
 
-// Offsite has the settings of a replica on an off-site host.
+// Offsite has the settings of a replica that may be away: one on an off-site host, or a local copy.
 type Offsite struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How far the replica may be behind: 1 second to 30 days. Default: 24 hours.
@@ -9867,7 +9867,10 @@ type Offsite struct {
 	// Bytes per second. 0 means the share's limit.
 	RateLimit int64 `protobuf:"varint,3,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
 	// Output only. A time at which the share's files equalled the replica's. It is recorded about once an hour.
-	SyncedAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
+	SyncedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
+	// Output only. The replica is a local copy: it is on a second pool of a host that has another replica of the share.
+	// It has no hold time, and an operator can promote it.
+	Local         bool `protobuf:"varint,360,opt,name=local,proto3" json:"local,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9928,6 +9931,13 @@ func (x *Offsite) GetSyncedAt() *timestamppb.Timestamp {
 		return x.SyncedAt
 	}
 	return nil
+}
+
+func (x *Offsite) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
 }
 
 // HeldOrder is an order of the cluster that would destroy data on an off-site host, and waits for its hold time.
@@ -10913,13 +10923,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
-	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xa4\x01\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xbb\x01\n" +
 	"\aOffsite\x12+\n" +
 	"\x03rpo\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03rpo\x12\x14\n" +
 	"\x05hours\x18\x02 \x01(\tR\x05hours\x12\x1d\n" +
 	"\n" +
 	"rate_limit\x18\x03 \x01(\x03R\trateLimit\x127\n" +
-	"\tsynced_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAt\"\xee\x01\n" +
+	"\tsynced_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAt\x12\x15\n" +
+	"\x05local\x18\xe8\x02 \x01(\bR\x05local\"\xee\x01\n" +
 	"\tHeldOrder\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.tarn.v1.HeldOrderKindR\x04kind\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +

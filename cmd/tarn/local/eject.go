@@ -1,0 +1,52 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"tarn/agent"
+	"tarn/agent/offsite"
+	"tarn/cmd/tarn/command"
+	"tarn/cmd/tarn/install"
+)
+
+// PoolEjectCmd is `tarn pool eject`.
+type PoolEjectCmd struct {
+	Pool string `arg:"" help:"Name of a pool of this host that has only off-site or local copies."`
+}
+
+// Run waits for the pool's transfers, and exports it.
+func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
+	d, err := readDaemons()
+	if err = cmp.Or(needRoot(), err); err != nil {
+		return err
+	}
+	if d.agent == nil || !slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == c.Pool }) {
+		return command.Fail(command.ExitNotFound, "tarn has no pool %s on this host", c.Pool).Next("`tarn doctor` lists its pools")
+	}
+	if err := withDeparture(ctx, []string{c.Pool}, c.checkIdle); err != nil {
+		return err
+	}
+	lock, err := offsite.LockPool(ctx, d.agent.PaceDir(), c.Pool, func() {
+		fmt.Fprintln(a.Stderr, "waiting for the transfers to the pool; `tarn replica list` on a server shows how far they are")
+	})
+	if err != nil {
+		return err
+	}
+	defer lock.Close() //nolint:errcheck // it was not written
+	if err := install.ExportPool(ctx, c.Pool); err != nil {
+		return command.Fail(command.ExitFailure, "%w", err).Next("`zpool list` shows whether it is imported, and `zfs mount` which of its datasets are mounted")
+	}
+	fmt.Fprintf(a.Stderr, "pool %s is exported, and its disks can be taken out; after `zpool import %[1]s` it goes on by itself\n", c.Pool)
+	return nil
+}
+
+// checkIdle refuses a pool that has an active replica.
+func (c *PoolEjectCmd) checkIdle(d *agent.Departure) error {
+	if served := d.Served(); len(served) > 0 {
+		return command.Fail(command.ExitRefused, "pool %s has the active replica of share %s", c.Pool, served[0]).Next("promote a copy on another pool first: `tarn replica list --share %s`", served[0])
+	}
+	return nil
+}
