@@ -83,13 +83,11 @@ func (s *state) FitsLocalCopy(share *tarnv1.Share, hostID, pool string) bool {
 
 // enlist makes a local copy an ordinary replica, for its promotion. The other replica on its host keeps the share's
 // path, so each has its own from now on.
-func (tx *txn) enlist(s *tarnv1.Share, r *tarnv1.Replica) (*tarnv1.Share, *tarnv1.Replica, *Error) {
-	if err := tx.addInstances(s, r.GetId(), tx.derivedInstances(s, r.GetId())); err != nil {
-		return nil, nil, err
-	}
+func (tx *txn) enlist(s *tarnv1.Share, r *tarnv1.Replica) (*tarnv1.Share, *tarnv1.Replica) {
+	_ = tx.addInstances(s, r.GetId(), tx.derivedInstances(s, r.GetId())) // it has none, so no id is taken
 	share, replica := changeShare(s), proto.CloneOf(r)
 	share.Path, share.Tree, replica.Offsite = "", WithOwnPaths(s.GetTree()), nil
-	return tx.saveShare(s, share), tx.saveReplica(r, replica), nil
+	return tx.saveShare(s, share), tx.saveReplica(r, replica)
 }
 
 // WithOwnPaths returns a copy of a tree whose replicas are mounted at their own mountpoints, or nil for nil.

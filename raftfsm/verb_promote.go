@@ -45,12 +45,6 @@ func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.R
 	if err := tx.checkPromotable(s, r, c); err != nil {
 		return nil, err
 	}
-	if IsLocalCopy(r) {
-		var err *Error
-		if s, r, err = tx.enlist(s, r); err != nil {
-			return nil, err
-		}
-	}
 	if c.GetCatchUp() && tx.s.minVersion > baseVersion {
 		tx.prepare(s, r, c, actor)
 		return r, nil
@@ -61,6 +55,9 @@ func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.R
 // stopOwner begins a promotion. From this commit on no replica may write, until Activate (after a
 // proof) or a cancellation commits the next epoch.
 func (tx *txn) stopOwner(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica, actor string) *tarnv1.Replica {
+	if IsLocalCopy(r) {
+		s, r = tx.enlist(s, r)
+	}
 	next := changeShare(s)
 	f := next.GetFencing()
 	f.Preparing = nil

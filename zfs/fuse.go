@@ -152,6 +152,9 @@ func (h *Host) mountAnew(ctx context.Context, name string) error {
 	if err != nil || len(list) == 0 {
 		return err
 	}
+	if d, err := h.Dataset(ctx, name); err == nil && !d.ReadOnly && strings.HasPrefix(list[0].options, "rw") {
+		return nil // it stays writable, and its programs keep it
+	}
 	if err := h.Unmount(ctx, name, false); errors.Is(err, ErrBusy) && len(fuseMountsBelow(name)) > len(list) {
 		return nil // children are mounted in it, so the value applies from its next mount
 	} else if err != nil {

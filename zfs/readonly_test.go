@@ -137,3 +137,19 @@ func TestTreeInheritsReadOnlyAtOnce(t *testing.T) {
 		}
 	}
 }
+
+// A dataset that is given back gets its properties while programs have files open in it.
+func TestGivingBackKeepsTheMount(t *testing.T) {
+	pool := realzfs.NewPool(t, 128)
+	h, name := open(t, pool), pool.Name+"/web"
+	ok(t, h.Create(t.Context(), name, map[string]string{zfs.PropReadOnly: "off"}, false))
+	ok(t, h.Mount(t.Context(), name))
+	file, err := os.Create(pool.Dir + "/web/f")
+	ok(t, err)
+	defer func() { ok(t, file.Close()) }()
+	ok(t, h.Inherit(t.Context(), name, zfs.PropReadOnly))
+	ok(t, h.Set(t.Context(), name, map[string]string{zfs.PropCanMount: "on"}))
+	if d, err := h.Dataset(t.Context(), name); err != nil || !d.Mounted || d.CanMount != "on" {
+		t.Errorf("the dataset is %+v: %v", d, err)
+	}
+}

@@ -20,7 +20,6 @@ func (belowBase) Claim(context.Context, string, bool) error { return nil }
 func (belowBase) Release(context.Context) error             { return nil }
 func (belowBase) Verify(context.Context) error              { return nil }
 func (belowBase) NewProperties() map[string]string          { return nil }
-func (belowBase) AwaitMounts(context.Context) error         { return nil }
 func (belowBase) Succeed(context.Context, string) error     { return nil }
 
 func (h belowBase) Install(ctx context.Context, from string) error {

@@ -79,8 +79,8 @@ func KeepsRight(p zfs.Property, unprivileged, staying bool) bool {
 type inTree struct{ inPlace }
 
 // inTurn performs a task that may have to wait for other datasets of the tree.
-func (h inTree) inTurn(ctx context.Context, op place.Op) error {
-	err := h.Places.Do(ctx, op, place.Place{Replica: h.Replica, Tree: h.Tree})
+func (h belowBase) inTurn(ctx context.Context, op place.Op) error {
+	err := h.Places.Do(ctx, op, place.Place{Replica: h.Replica, Dataset: h.Base, Tree: h.Tree}) // the base names the pool
 	if why, waits := errors.AsType[place.Refusal](err); waits {
 		return fmt.Errorf("%w: %s", ErrWaits, why)
 	}
@@ -89,7 +89,14 @@ func (h inTree) inTurn(ctx context.Context, op place.Op) error {
 
 func (h inTree) Mount(ctx context.Context, _ string) error { return h.inTurn(ctx, place.Mount) }
 func (h inTree) Replay(ctx context.Context) error          { return h.inTurn(ctx, place.Replay) }
-func (h inTree) AwaitMounts(ctx context.Context) error     { return h.inTurn(ctx, place.AwaitMounts) }
+
+// AwaitMounts also serves the share of a group whose root is a container, which has its dataset below the base.
+func (h belowBase) AwaitMounts(ctx context.Context) error {
+	if h.Tree == "" {
+		return nil
+	}
+	return h.inTurn(ctx, place.AwaitMounts)
+}
 
 func (h inTree) Unmount(ctx context.Context, name string, force bool) error {
 	if err := h.inTurn(ctx, place.Clear); err != nil {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -35,6 +36,7 @@ func holdSettings(v *raftfsm.View, next *tarnv1.Host) {
 	for _, was := range old.GetPools() {
 		p, here := pools[was.GetName()]
 		switch {
+		case v.CommandVersion() >= raftfsm.Version9 && !here && slices.ContainsFunc(next.GetPools(), func(p *tarnv1.Pool) bool { return p.GetFormerName() == was.GetName() }):
 		case !here && used[was.GetName()]:
 			h.note("pool.name", was.GetName(), "", "put the [[pool]] back: it has replicas")
 		case here && copied[was.GetName()]:

@@ -16,6 +16,9 @@ func (f *facts) fillOffsite(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	if own.GetLocal() { // it is not mounted, and the share's path is taken on its host
 		a.ReplicationType, a.Path, a.Tree = tarnv1.ReplicationType_REPLICATION_TYPE_DR, "", raftfsm.WithOwnPaths(a.GetTree())
 	}
+	if p := f.share.GetFencing().GetPreparing(); p.GetTargetReplicaId() == r.GetId() && !p.GetCancelled() {
+		a.Offsite = nil // it catches up for its promotion, at any hour
+	}
 	a.Options.RateLimit = cmp.Or(own.GetRateLimit(), a.GetOptions().GetRateLimit())
 	for _, s := range f.snapshots {
 		if !s.GetDeleting() && s.GetGuid() != 0 {

@@ -182,13 +182,17 @@ func secondPool(s *site) {
 	s1.sh("tarn replica set photos/s1#usb --rpo 7d; zpool import -d /var usb")
 	s1.until("tarn replica resync photos/s1#usb --wait && tarn replica resync users/s1#usb --wait")
 
+	s1.sh("tarn replica promote photos/s1#usb --wait; touch /usb/photos/moved; tarn replica promote photos/s1#tank --wait; ls /tank/photos/moved")
+	s1.sh("tarn replica set photos/s1#usb --rpo 7d | grep 'a local copy'")
+	s1.until("! mountpoint /usb/photos && tarn replica resync photos/s1#usb --wait")
+
 	s1.sh("zfs snapshot usb@kept") // zfs-fuse forgets what was only synced
 	s1.off()
 	s1.storage = false
 	s1.on()
 	s1.sh("rm /var/tank")
 	s1.pools()
-	s1.until("tarn pool list | grep 'usb.*ONLINE'")
+	s1.until("tarn pool list | grep 'tank.*FAULTED'")
 	s1.types("tarn replica promote photos/s1#usb --force --reason 'tank is lost' --wait")
 	s1.sh("tarn group promote users --to s1#usb --force --reason 'tank is lost' --wait")
 	s.says(s1.sh("cat /usb/photos/file /usb/users/ann/file; touch /usb/photos/new /usb/users/ann/new"), "photos\nlater\nusers/ann\nlater")

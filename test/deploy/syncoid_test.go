@@ -42,7 +42,7 @@ func (s *site) treePast(s1, s2 *server) {
 	s1.types("tarn share create old --from srv --at TIME --zone s2 --wait", "TIME", at)
 	s.says(s2.until(`cd $(zfs list -H -o mountpoint -r tank/tarn-past | sed -n 2p) && `+srvFiles), good)
 	s1.types("tarn share delete old --wait")
-	s2.until("test $(zfs list -H -r tank/tarn-past | wc -l) = 1")
+	s2.until("! zfs list tank/tarn-past")
 
 	s1.types("tarn share revert srv/home --to TIME --wait", "TIME", at)
 	s.says(s1.sh("cd /tank/srv; "+srvFiles), "bad\ngood /home\nbad\nbad")
@@ -60,8 +60,8 @@ func (s *site) swap(s1, s2 *server) {
 	s1.until("tarn group show srv >/tmp/group && test $(grep -c ' yes .*s2 in_sync' /tmp/group) = 6")
 	const born = "zfs get -Hp -o value createtxg tank/backup/srv/"
 	blue := s2.sh(born + "blue")
-	for _, names := range []string{"blue tank/srv/other", "green tank/srv/blue", "other tank/srv/green"} {
-		s1.until("zfs rename tank/srv/" + names) // zfs-fuse is busy for a moment after an unmount
+	for _, names := range [][2]string{{"blue", "other"}, {"green", "blue"}, {"other", "green"}} {
+		s1.until("zfs unmount tank/srv/" + names[0] + "; zfs rename tank/srv/" + names[0] + " tank/srv/" + names[1]) // zfs-fuse is busy for a moment after an unmount
 	}
 	s2.until("test $(" + born + "green) = " + blue)
 	s1.until("tarn group promote srv --to s2 --wait")

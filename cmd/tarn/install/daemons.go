@@ -49,8 +49,14 @@ func CheckAgent(cfg agent.Config) []Finding {
 	return all
 }
 
-// CheckStorage checks an agent's pools, NFS server and fence class.
-func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
+// CheckStorage checks an agent's pools, NFS server and fence class, and whether it is ready.
+func CheckStorage(ctx context.Context, cfg agent.Config) []Finding {
+	daemon := CheckReady(ctx, AgentUnit, cfg.Admin.Listen)
+	return append(checkStorage(ctx, cfg, daemon.Level == OK), daemon)
+}
+
+// checkStorage only notes the missing pools of an agent that is ready without them.
+func checkStorage(ctx context.Context, cfg agent.Config, ready bool) (all []Finding) {
 	if cfg.Storage == agent.StorageZFS {
 		var pools []string
 		for _, p := range cfg.Pools {
@@ -58,12 +64,12 @@ func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
 		}
 		all = CheckPools(ctx, pools)
 	}
-	if cfg.Offsite.Enabled {
-		for i, f := range all {
-			if strings.HasPrefix(f.Fix, importPool) { // rotated disks are away most of the time
-				all[i] = f.note()
-			}
+	for i, f := range all {
+		if (ready || cfg.Offsite.Enabled) && strings.HasPrefix(f.Fix, importPool) { // rotated disks are away most of the time
+			all[i] = f.note()
 		}
+	}
+	if cfg.Offsite.Enabled {
 		return all
 	}
 	if err := cfg.CheckExports(); err != nil && cfg.Export.Server == "kernel" {

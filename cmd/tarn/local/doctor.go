@@ -115,7 +115,7 @@ func (e *examination) checkLocalAgent(ctx context.Context) {
 	cfg, err := agent.LoadConfig(install.AgentFile)
 	if cfg = cfg.Defaults(); e.configLoaded(install.AgentFile, err) {
 		e.add(install.CheckAgent(cfg)...)
-		e.add(append(install.CheckStorage(ctx, cfg), install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen))...)
+		e.add(install.CheckStorage(ctx, cfg)...)
 		e.add(install.CheckLines(ctx, cfg.Listen)...)
 		if e.addDaemon(cfg.PKIDir, cfg.Join...); cfg.Offsite.Enabled {
 			e.ids = nil // the nodes need not reach it

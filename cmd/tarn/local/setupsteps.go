@@ -249,7 +249,7 @@ func (a *App) startAgent() step {
 			return err.Error()
 		}
 		cfg = cfg.Defaults()
-		if found := problemsOf(append(install.CheckStorage(ctx, cfg), install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen))); len(found) > 0 {
+		if found := problemsOf(install.CheckStorage(ctx, cfg)); len(found) > 0 {
 			return strings.TrimPrefix(found[0].Text, install.AgentUnit+": ")
 		}
 		return ""
