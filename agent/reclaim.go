@@ -61,6 +61,11 @@ func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaim
 			if planned[d.Name] {
 				err = errors.Join(err, ownMarks(ctx, storage, d.Name))
 			}
+			for _, mark := range []string{naming.MarkDeferred, naming.MarkContainer} { // these are on datasets that are no replicas
+				if len(all) > 0 && d.User[mark].Source == zfs.SourceReceived {
+					err = errors.Join(err, storage.Set(ctx, d.Name, map[string]string{mark: d.User[mark].Value}))
+				}
+			}
 			if below, moved := strings.CutPrefix(d.User[naming.MarkFrom].Value, former+"/"); moved && (planned[d.Name] || d.Local(naming.MarkFrom) != "") {
 				err = errors.Join(err, storage.Set(ctx, d.Name, map[string]string{naming.MarkFrom: pool + "/" + below}))
 			}

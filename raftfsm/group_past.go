@@ -15,7 +15,7 @@ import (
 // A dataset is put aside together with its children. So the members below one that is being reverted are paused:
 // they stay unmounted, and begin their own reverts when it is done.
 
-// PastCapability is the capability of a host whose agent can revert and clone trees.
+// PastCapability is the capability of a host whose agent can revert and clone trees, and keep local copies.
 const PastCapability = "tree_past"
 
 // PastDir is the dataset, below a pool, that holds the clones of groups.

@@ -151,24 +151,39 @@ func cloneMount(dir string) (*os.File, error) {
 }
 
 // withoutMounts calls run on a thread whose mount namespace lacks the given mounts, as do the processes that it starts.
+// Without the right to make one, run sees the mounts.
 func withoutMounts(hidden []mount, run func() error) error {
 	if len(hidden) == 0 {
 		return run()
 	}
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread()            // never unlocked, so the namespace ends with the goroutine
-		if unix.Gettid() == os.Getpid() { // /proc/self shows the main thread's mounts, and that thread never ends
+		runtime.LockOSThread() // never unlocked, so the namespace ends with the goroutine
+		switch {
+		case unix.Gettid() == os.Getpid(): // /proc/self shows the main thread's mounts, and that thread never ends
+			defer runtime.UnlockOSThread()
 			done <- withoutMounts(hidden, run)
-			runtime.UnlockOSThread()
-			return
-		}
-		if unix.Unshare(unix.CLONE_NEWNS) == nil && unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") == nil {
-			for _, m := range slices.Backward(hidden) {
-				_ = unix.Unmount(m.dir, unix.MNT_DETACH) // after a failure run sees the mount, and reports its own error
+		case unix.Unshare(unix.CLONE_NEWNS) != nil:
+			done <- run()
+		default:
+			err := coverMounts(hidden)
+			if err == nil {
+				err = run()
 			}
+			done <- err
 		}
-		done <- run()
 	}()
 	return <-done
+}
+
+// coverMounts replaces mounts by empty ones, in this thread's own namespace. A bare directory could be removed, which
+// detaches its mounts in all other namespaces.
+func coverMounts(hidden []mount) error {
+	err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
+	for _, m := range slices.Backward(hidden) {
+		if err == nil {
+			err = cmp.Or(unix.Unmount(m.dir, unix.MNT_DETACH), unix.Mount("cover", m.dir, "tmpfs", unix.MS_RDONLY, ""))
+		}
+	}
+	return os.NewSyscallError("hide mounts", err)
 }

@@ -73,6 +73,9 @@ func (s *Store) furnish(ctx context.Context, p Place) error {
 	if slices.ContainsFunc(zfs.Mounts(), func(m zfs.Mounted) bool { return within(m.Dataset, p.Dataset) }) {
 		return refusef("datasets below %s are mounted", p.Dataset)
 	}
+	if only, err := s.holdsOnlyTree(ctx, p); !only {
+		return err
+	}
 	for name, have := range own {
 		if have.Source == zfs.SourceLocal && !want.Has(name) && zfs.Travels(name, have.Value) {
 			err = errors.Join(err, s.cfg.Engine.Inherit(ctx, p.Dataset, name))
@@ -90,6 +93,17 @@ func (s *Store) furnish(ctx context.Context, p Place) error {
 		err = errors.Join(err, s.cfg.Engine.Set(ctx, p.Dataset, map[string]string{name: value}))
 	}
 	return err
+}
+
+// holdsOnlyTree reports whether all datasets below a placeholder are the tree's, or were handed over with it. Others must
+// not inherit from the agent.
+func (s *Store) holdsOnlyTree(ctx context.Context, p Place) (bool, error) {
+	list, err := s.cfg.Engine.Datasets(ctx, p.Dataset)
+	foreign := func(d zfs.Dataset) bool {
+		r, _ := s.Of(d.Name)
+		return !p.isFellow(r) && d.Local(naming.MarkContainer) == ""
+	}
+	return err == nil && (!s.cfg.Unprivileged || Handed(s.cfg.Dir, p.Dataset, true) || !slices.ContainsFunc(list, foreign)), err
 }
 
 // mayLieAt reports whether a placeholder may get the mountpoint of p, which the datasets below it inherit.

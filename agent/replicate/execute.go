@@ -106,7 +106,7 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 	case doMove:
 		return w.moveInTree(ctx)
 	case doReunite:
-		return w.home().Succeed(ctx, w.s.f.carrier)
+		return w.succeed(ctx, w.s.f.carrier)
 	case doDropPlaceholder:
 		return e.Destroy(ctx, w.s.f.lastAside(isPlaceholder).Name)
 	case doGone:
@@ -172,6 +172,8 @@ func (w *Worker) change(ctx context.Context, a action) error {
 			return err
 		}
 		ds.ReadOnly = a.kind == doReadOnly
+		// zfs-fuse counts the last written bytes only with the next transaction group, for which this has waited.
+		w.stale = w.stale || ds.ReadOnly && w.s.f.marks.role == rolePrimary && w.s.a.GetRole() != tarnv1.Role_ROLE_FENCED
 	case doMark:
 		return w.mark(ctx, a.marks)
 	case doKeepFlags:

@@ -58,7 +58,7 @@ func eachMember[T any](ctx context.Context, v *raftfsm.View, group *tarnv1.Share
 // joinedLater reports whether h is the history of a member that has no state at the time because it was none yet.
 func (h *history) joinedLater() bool {
 	_, err := h.newest()
-	return err != nil && !slices.ContainsFunc(h.replicas, func(r replicaStates) bool { return r.failure != "" }) &&
+	return err != nil && h.replicas[0].failure == "" &&
 		h.share.GetCreatedAt().AsTime().Add(assignment.Cadence(h.share)+snapshotSlack).After(h.at.AsTime())
 }
 

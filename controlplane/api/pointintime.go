@@ -100,6 +100,9 @@ func planSnapshotOfState(asked *tarnv1.Snapshot, find finder) error {
 		return err
 	}
 	for _, r := range h.replicas {
+		if raftfsm.MayBeAway(r.Replica) {
+			continue
+		}
 		if r.failure != "" {
 			return gate.Refused("at", "a snapshot has to be on every replica, and the states of replica %s are unknown: %s. Try again later, or %s",
 				r.GetId(), r.failure, readAdvice(h.share, state))

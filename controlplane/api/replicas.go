@@ -112,7 +112,7 @@ func activeOf(share *tarnv1.Share, siblings []*tarnv1.Replica) (*tarnv1.Replica,
 func existingPlacements(siblings []*tarnv1.Replica) []schedule.Existing {
 	out := make([]schedule.Existing, 0, len(siblings))
 	for _, r := range siblings {
-		out = append(out, schedule.Existing{HostID: r.GetHostId(), Pool: r.GetPool(), Zone: r.GetAvailabilityZone()})
+		out = append(out, schedule.Existing{HostID: r.GetHostId(), Pool: r.GetPool(), Zone: r.GetAvailabilityZone(), Local: raftfsm.IsLocalCopy(r)})
 	}
 	return out
 }

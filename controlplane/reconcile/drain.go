@@ -161,6 +161,17 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 				"share %s (%s) waits: its write permission changed less than %s ago", share.GetName(), shareID, r.policy.DrainPause)}
 		}
 	}
+	return append(steps, r.localCopiesStay(share)...)
+}
+
+// localCopiesStay returns a step for each local copy on a draining host. Only a person can choose another disk for it.
+func (r *round) localCopiesStay(share *tarnv1.Share) (steps []schedule.DrainStep) {
+	for _, rep := range r.view.ReplicasOfShare(share.GetId()) {
+		if raftfsm.IsLocalCopy(rep) && !raftfsm.IsGoing(rep) && draining(r.hostForDrain(rep.GetHostId())) {
+			steps = append(steps, schedule.DrainStep{Leaving: rep.GetId(), NeedsOperator: true, Reason: fmt.Sprintf(
+				"the local copy of share %s (%s) stays: `tarn replica delete %s` gives it up, `tarn replica unmanage %[3]s` keeps it in a dataset", share.GetName(), share.GetId(), rep.GetId())})
+		}
+	}
 	return steps
 }
 
@@ -297,7 +308,7 @@ func (r *round) placementRequest(share *tarnv1.Share, leaving string) *schedule.
 			zone = "" // Its zone is about to be free: prefer to stay in it.
 			req.OnlyHost = r.targetPlace(share, rep)
 		}
-		req.Existing = append(req.Existing, schedule.Existing{HostID: rep.GetHostId(), Pool: rep.GetPool(), Zone: zone})
+		req.Existing = append(req.Existing, schedule.Existing{HostID: rep.GetHostId(), Pool: rep.GetPool(), Zone: zone, Local: raftfsm.IsLocalCopy(rep)})
 	}
 	return req
 }

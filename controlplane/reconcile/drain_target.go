@@ -23,7 +23,7 @@ func (r *round) replicaOnTarget(rep *tarnv1.Replica) *tarnv1.Replica {
 		return nil
 	}
 	for _, other := range r.view.ReplicasOfShare(rep.GetShareId()) {
-		if other.GetHostId() == target.GetHostId() && (target.GetPool() == "" || target.GetPool() == other.GetPool()) && !deleting(other) {
+		if other.GetHostId() == target.GetHostId() && (target.GetPool() == "" || target.GetPool() == other.GetPool()) && !deleting(other) && !raftfsm.MayBeAway(other) {
 			return other
 		}
 	}

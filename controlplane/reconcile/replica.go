@@ -22,7 +22,10 @@ func (r *round) replica(s *shareFacts, rep *tarnv1.Replica) {
 		t.EndManualState = true
 	}
 	s.followMove(rep, report.GetMovedTo(), t)
+	_, away := r.poolLost(rep)
 	switch {
+	case away && raftfsm.IsLocalCopy(rep) && raftfsm.IsGoing(rep):
+		t.Gone = !r.membersRemain(s, rep) // nothing waits for its disk, so its dataset becomes an orphan
 	case deleting(rep):
 		r.trackDeletion(s, rep, report, t)
 	case raftfsm.Unmanaging(rep.GetStatus()):

@@ -18,6 +18,8 @@ type Existing struct {
 	HostID string
 	Pool   string
 	Zone   string
+	// Local marks a local copy, which leaves its host free for an ordinary replica.
+	Local bool
 }
 
 // Request describes the replica to be placed.
@@ -111,7 +113,7 @@ func (r *Request) zoneReplicas(zone string) int {
 func (r *Request) hostReplicas(hostID string) int {
 	n := 0
 	for i := range r.Existing {
-		if r.Existing[i].HostID == hostID {
+		if r.Existing[i].HostID == hostID && !r.Existing[i].Local {
 			n++
 		}
 	}

@@ -164,7 +164,7 @@ func (v *server) feed(script, data string) {
 // secondPool has one server, whose copies on a second pool go away, come back, and outlive the first pool.
 func secondPool(s *site) {
 	s1 := s.add("s1", 1, true)
-	s1.sh(`truncate -s 4G /var/usb; zpool create usb /var/usb; for d in photos users users/ann; do zfs create tank/$d; echo $d >/tank/$d/file; done`)
+	s1.sh(`truncate -s 4G /var/usb; zpool create usb /var/usb; for d in photos users users/ann users/old; do zfs create tank/$d; echo $d >/tank/$d/file; done`)
 	s1.types("tarn setup --pool tank")
 	s1.types("tarn setup --pool usb")
 	s1.until("tarn pool list | grep usb")
@@ -177,6 +177,8 @@ func secondPool(s *site) {
 	s1.sh("tarn pool eject usb; echo later | tee -a /tank/photos/file /tank/users/ann/file")
 	s1.until("tarn pool list | grep 'usb.*UNAVAIL'")
 	s1.sh("tarn snapshot create photos --name away --wait; tarn access allow photos 192.0.2.0/24 --wait; tarn check; tarn doctor")
+	s1.sh("zfs set tarn:exclude=on tank/users/old")
+	s1.until("! tarn share show users/old")
 	s1.sh("tarn replica set photos/s1#usb --rpo 2s")
 	s1.until("tarn status | grep 'photos.*RPO'")
 	s1.sh("tarn replica set photos/s1#usb --rpo 7d; zpool import -d /var usb")
