@@ -31,7 +31,7 @@ func BenchmarkPlace10kHosts(b *testing.B) {
 		r := &Request{SizeGiB: 10, ExtraSpecs: specs, ReplicationType: readable}
 		if i%2 == 1 {
 			r.Active = &PoolRef{first.HostID, first.Pool}
-			r.Existing = []Existing{{first.HostID, first.Pool, first.Zone}}
+			r.Existing = []Existing{{HostID: first.HostID, Pool: first.Pool, Zone: first.Zone}}
 		}
 		p, err := Place(r, inv)
 		if err != nil {

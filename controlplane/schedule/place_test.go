@@ -63,7 +63,7 @@ func TestRefusals(t *testing.T) {
 		{"no domain", func(h *tarnv1.Host) { h.Pools[0].ReplicationDomain = "" }, Request{ReplicationType: readable}, FilterDomain, "no replication_domain"},
 		{"other domain", nil, Request{ReplicationType: readable, Active: &PoolRef{"b", "p0"}}, FilterDomain, `active replica in "d2"`},
 		{"unknown active", nil, Request{ReplicationType: readable, Active: &PoolRef{"gone", "p0"}}, FilterDomain, "unknown"},
-		{"one per pool", nil, Request{ReplicationType: readable, Active: &PoolRef{"a", "p0"}, Existing: []Existing{{"a", "p0", "z1"}}}, FilterOnePerPool, "already"},
+		{"one per pool", nil, Request{ReplicationType: readable, Active: &PoolRef{"a", "p0"}, Existing: []Existing{{HostID: "a", Pool: "p0", Zone: "z1"}}}, FilterOnePerPool, "already"},
 		{"writable", nil, Request{ReplicationType: writable}, FilterCapabilities, "synchronous engine"},
 		{"type not offered", func(h *tarnv1.Host) { h.Pools[0].ReplicationTypes = nil }, Request{ReplicationType: dr}, FilterCapabilities, "replication_type dr"},
 		{"capability absent", nil, Request{ExtraSpecs: map[string]string{"dedupe": "True"}}, FilterCapabilities, "does not advertise"},
@@ -107,7 +107,7 @@ func TestPlaceSpreads(t *testing.T) {
 		})
 	}
 	inv := inventory(host("a", "z1", "d", second), host("b", "z1", "d", half), host("c", "z2", "d", half))
-	at := func(id, pool, zone string) Existing { return Existing{id, pool, zone} }
+	at := func(id, pool, zone string) Existing { return Existing{HostID: id, Pool: pool, Zone: zone} }
 	cases := []struct {
 		name string
 		req  Request
@@ -254,7 +254,7 @@ func drawRequest(t *rapid.T, hosts int) *Request {
 	}
 	for range rapid.IntRange(0, 3).Draw(t, "existing") {
 		ref := drawRef(t, hosts)
-		r.Existing = append(r.Existing, Existing{ref.HostID, ref.Pool, rapid.SampledFrom([]string{"z1", "z2", "z3"}).Draw(t, "ez")})
+		r.Existing = append(r.Existing, Existing{HostID: ref.HostID, Pool: ref.Pool, Zone: rapid.SampledFrom([]string{"z1", "z2", "z3"}).Draw(t, "ez")})
 	}
 	if len(r.Existing) > 0 && rapid.Bool().Draw(t, "replica") {
 		r.Active = &PoolRef{r.Existing[0].HostID, r.Existing[0].Pool}
