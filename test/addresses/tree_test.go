@@ -72,4 +72,17 @@ func TestKernelTree(t *testing.T) {
 	p.judge(s, "planned", false)
 	crosses()
 	sh("test $(grep -c more /srv/a/ann/mail/remote) = 6; test -e /srv/a/ann/mail/new; grep safe /srv/a/safe/file; grep ' /srv/a/safe/heir ' /proc/mounts")
+	s.revertsTree(sh)
+}
+
+// revertsTree takes the whole tree back to a snapshot, and then moves it by force.
+func (s *site) revertsTree(sh func(string)) {
+	s.tarn("group snapshot users --name good --wait")
+	sh("zfs set quota=1G $A/ann; for d in . ann ann/mail safe; do echo bad >/srv/a/$d/file; done")
+	s.tarn("share revert users good --wait --yes")
+	sh(`cd /srv/a; test ! -e file; grep ann ann/file; grep last ann/mail/file; grep safe safe/file; test -e safe/heir/secret; touch ann/mail/reverted
+		test $(zfs get -H -o value quota $A/ann) = 1G`)
+	s.tarn("replica resync users/agent2 --wait")
+	s.tarn("group promote users --to agent2 --force --reason test --wait")
+	sh("cd /srv/b/users; test ! -e file; test -e ann/mail/reverted; grep safe safe/file")
 }
