@@ -97,3 +97,13 @@ func TestMembersAreFoundByTheirMarks(t *testing.T) {
 		t.Error(all)
 	}
 }
+
+func TestFilesInAContainerAreAProblemUntilTheyAreGivenUp(t *testing.T) {
+	hidden := func(d *zfs.Dataset) { d.Mounted, d.CanMount = false, "off" }
+	in := input(mounted("p/t/empty", hidden), mounted("p/t/full", hidden), mounted("p/t/full/child"), mounted("p/t/given-up", hidden, has("tarn:exclude", "files")))
+	in.HasFiles = func(d zfs.Dataset) bool { return d.Name != "p/t/empty" }
+	got, _ := Survey(in)
+	if all := got.GetObstacles(); len(all) != 1 || !strings.Contains(all[0], "tarn:exclude=files p/t/full`") || !slices.Equal(found(got), []string{"full/child"}) {
+		t.Errorf("want one obstacle for p/t/full, and its child as a member: %v", got)
+	}
+}
