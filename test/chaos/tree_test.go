@@ -192,9 +192,9 @@ func (r *treeRun) change(name string) {
 	r.count(kind, 1)
 }
 
-// rename tries twice, since zfs-fuse is busy for a moment after an unmount.
+// rename unmounts first and tries twice, since zfs-fuse is busy for a moment after an unmount.
 func rename(from, to string) string {
-	return fmt.Sprintf("zfs rename $T%[1]s $T%[2]s || zfs rename $T%[1]s $T%[2]s; ", from, to)
+	return fmt.Sprintf("zfs unmount $T%[1]s || true; zfs rename $T%[1]s $T%[2]s || zfs rename $T%[1]s $T%[2]s; ", from, to)
 }
 
 // filesByShare prints a share's id and the files in the newest snapshot, for each replica and divergent copy.
@@ -302,6 +302,19 @@ func (r *treeRun) whole(ctx context.Context) error {
 	return nil
 }
 
+// leftBehind returns the arguments with which find skips the datasets that only the copy's host has. A forced failover
+// has left them there, and they are mounted again when the group comes back.
+func (r *treeRun) leftBehind(host string) (prune string, err error) {
+	own, err := r.datasets(r.owner())
+	there, unlisted := r.datasets(host)
+	for _, name := range there {
+		if !slices.Contains(own, name) {
+			prune += "-path ." + name + " -prune -o "
+		}
+	}
+	return prune, errors.Join(err, unlisted)
+}
+
 // moveAndCompare requires that a planned promotion keeps every file, and that each file is still on a disk.
 func (r *treeRun) moveAndCompare() error {
 	const list = "cd $M; find . -type f | sort | xargs -r grep -H ."
@@ -309,10 +322,11 @@ func (r *treeRun) moveAndCompare() error {
 	to := hostOf(copies[0])
 	mounts, _ := r.on(r.owner(), "grep $M /proc/self/mountinfo") // only for the message
 	before, err := r.on(r.owner(), list)
-	if err = errors.Join(err, r.tarn(r.t.Context(), "group promote tree --wait --timeout 2m --to "+to)); err != nil {
+	skip, unlisted := r.leftBehind(to)
+	if err = errors.Join(err, unlisted, r.tarn(r.t.Context(), "group promote tree --wait --timeout 2m --to "+to)); err != nil {
 		return err
 	}
-	if after, err := r.on(to, list); err != nil || after != before {
+	if after, err := r.on(to, strings.Replace(list, "-type f", skip+"-type f -print", 1)); err != nil || after != before {
 		return fmt.Errorf("the files were\n%s\nand are after a planned promotion\n%s%v\nThe former owner had mounted\n%s", before, after, err, mounts)
 	}
 	var streams string
