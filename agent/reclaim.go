@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -73,6 +75,9 @@ func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaim
 		return err
 	})
 	if err != nil || former == pool {
+		return err
+	}
+	if err := os.RemoveAll(filepath.Join(cfg.DataDir, rightsDir)); err != nil { // the saved rights name the former datasets
 		return err
 	}
 	return place.RenamePool(cfg.rootDir(), former, pool, privsep.AdoptedFile)

@@ -46,7 +46,7 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 		}
 	}
 	if w.s.targetMayRun() {
-		use.By = append(use.By, "the units that are bound to the share's systemd target")
+		use.By = append(use.By, "a unit that is bound to the share")
 	}
 	if w.s.target.lingers && len(use.By) == 0 {
 		use.By = []string{"the agent, which lists the group's datasets"}

@@ -201,7 +201,7 @@ func withoutContainers(t *tarnv1.Tree) *tarnv1.Tree {
 	return &tarnv1.Tree{Exclude: t.GetExclude(), Container: t.GetContainer(), OwnPaths: t.GetOwnPaths()}
 }
 
-// maxSnapshotBytes is what one zfs command takes of names, and snapshotBytes what a member adds besides its name.
+// maxSnapshotBytes limits the names in one zfs command. A member needs snapshotBytes besides its name.
 const maxSnapshotBytes, snapshotBytes = 960 << 10, 56
 
 // checkGroupSnapshot refuses a snapshot of a group whose names do not fit into one zfs command.

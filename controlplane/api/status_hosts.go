@@ -205,7 +205,7 @@ func (t *tally) checkDivergent() {
 	t.addProblem(f, fact+". Run `%s`, save the files that you need, and purge.", origin, f.command)
 }
 
-// clockEffect says what follows from a host's clock, which differs from the leader's by off.
+// clockEffect returns the consequence of a host's clock, which differs from the leader's by off.
 func (t *tally) clockEffect(h *tarnv1.Host, off time.Duration) string {
 	if off > maxClockGap || off > maxClockGap/2 && t.differingPeer(t.view, h.GetId()) != "" {
 		return "one of them is wrong, so the host removes no snapshots by age"

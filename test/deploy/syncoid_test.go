@@ -95,7 +95,7 @@ func newDisks(s *site) {
 	copied := s2.sh(born)
 	goesOn := func(word string) {
 		s.t.Helper()
-		s1.until("cd $(zfs list -H -o name,mountpoint | awk '/lib.a/ { print $2 }') && mountpoint . && echo " + word + " >>file")
+		s1.until("dir=$(zfs list -H -o name,mountpoint | awk '/lib.a/ { print $2 }') && mountpoint $dir && echo " + word + " >>$dir/file")
 		s1.until("tarn replica resync lib/s2 --wait && tarn check")
 		s.says(s2.sh(born), copied)
 	}

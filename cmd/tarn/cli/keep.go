@@ -98,7 +98,7 @@ func (l *historyLoss) addChange(ctx context.Context, a *app, c *tarnv1.ShareSpec
 	}
 }
 
-// text says what is lost and when; it is empty if nothing is.
+// text says how many states are removed, and when. It is empty for none.
 func (l historyLoss) text(now bool) string {
 	var lines []string
 	if l.going > 0 {
