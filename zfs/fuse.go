@@ -3,6 +3,7 @@ package zfs
 import (
 	"context"
 	"errors"
+	"path"
 	"strings"
 	"time"
 )
@@ -152,7 +153,8 @@ func (h *Host) mountAnew(ctx context.Context, name string) error {
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	if d, err := h.Dataset(ctx, name); err == nil && !d.ReadOnly && strings.HasPrefix(list[0].options, "rw") {
+	parent, _ := h.Get(ctx, path.Dir(name), PropReadOnly) // a mounted dataset shows the value of its mount
+	if p := parent[PropReadOnly]; p.Value == "off" && p.Source != SourceTemporary && strings.HasPrefix(list[0].options, "rw") {
 		return nil // it stays writable, and its programs keep it
 	}
 	if err := h.Unmount(ctx, name, false); errors.Is(err, ErrBusy) && len(fuseMountsBelow(name)) > len(list) {
