@@ -77,7 +77,7 @@ func TestKernelTree(t *testing.T) {
 
 // revertsTree takes the whole tree back to a snapshot, and then moves it by force.
 func (s *site) revertsTree(sh func(string)) {
-	sh("umask 77; key=" + s.replica("users/safe", "agent1").GetObserved().GetKeyFile() + "; mkdir -p ${key%/*}; cat /tmp/key >$key")
+	sh("umask 77; key=" + s.replica("users/safe", "agent1").GetObserved().GetKeyFile() + "; mkdir -p $(dirname $key); cat /tmp/key >$key")
 	s.tarn("group snapshot users --name good --wait")
 	sh("zfs set quota=1G $A/ann; for d in . ann ann/mail safe; do echo bad >/srv/a/$d/file; done")
 	s.tarn("share revert users good --wait --yes")
