@@ -41,8 +41,8 @@ func (s *state) Paused(m *tarnv1.Share) bool {
 	return false
 }
 
-// membersBelow returns the members whose datasets lie below that of a group's share or of a member.
-func (s *state) membersBelow(share *tarnv1.Share) []*tarnv1.Share {
+// MembersBelow returns the members whose datasets lie below that of a group's share or of a member.
+func (s *state) MembersBelow(share *tarnv1.Share) []*tarnv1.Share {
 	from := &tarnv1.Share{GroupId: share.GetGroupId()}
 	if IsMember(share) {
 		from.MemberName = share.GetMemberName() + "/"
@@ -55,7 +55,7 @@ func (s *state) membersBelow(share *tarnv1.Share) []*tarnv1.Share {
 // touchPaused renews the assignments that depend on whether a share of a group is being reverted.
 func (tx *txn) touchPaused(share *tarnv1.Share) {
 	tx.touchShare(share.GetGroupId())
-	for _, m := range tx.s.membersBelow(share) {
+	for _, m := range tx.s.MembersBelow(share) {
 		tx.touchShare(m.GetId())
 	}
 }
@@ -65,7 +65,7 @@ func (tx *txn) checkTreeRevert(s *tarnv1.Share, method Method) *Error {
 	if method != "RevertShare" {
 		return nil
 	}
-	below := tx.s.membersBelow(s)
+	below := tx.s.MembersBelow(s)
 	owner, _ := tx.owner(s)
 	switch host, _ := tx.s.Host(owner.GetHostId()); {
 	case IsMember(s) && len(below) == 0:
@@ -91,7 +91,7 @@ func (tx *txn) revertMember(m *tarnv1.Share, c *raftv1.RevertShare) (err *Error)
 func (tx *txn) cancelRevert(s *tarnv1.Share) {
 	all := []*tarnv1.Share{s}
 	if s.GetGroupId() != "" {
-		all = append(all, tx.s.membersBelow(s)...)
+		all = append(all, tx.s.MembersBelow(s)...)
 	}
 	for _, old := range slices.DeleteFunc(all, func(o *tarnv1.Share) bool { return !isReverting(o) }) {
 		next := changeShare(old)

@@ -9,11 +9,11 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Method is the name of a method of tarn.v1. After a space follows a field of its request, if that changes what the
-// method can do. Manila's routes call these methods.
+// Method is the name of a method of tarn.v1. If a field of the request changes the method's reach, the field's name
+// follows after a space. Manila's routes call these methods.
 type Method string
 
-// reach says what a method does with one kind of share.
+// reach says how a method treats one kind of share.
 type reach struct {
 	// members means that the method acts on all members of a group, too.
 	members bool

@@ -139,7 +139,7 @@ func (tx *txn) apply(cmd *raftv1.Command) (proto.Message, *Error) {
 		return nil, err
 	}
 	record, err := v.apply(tx, args)
-	if err == nil && tx.s.reachOf(method, share).members {
+	if err == nil && share.GetTree() != nil && tx.s.reachOf(method, share).members {
 		err = tx.spread(share, replica, args)
 	}
 	return record, err
