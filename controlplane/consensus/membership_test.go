@@ -148,6 +148,9 @@ func TestLonelyMemberAsksAndGoesOn(t *testing.T) {
 func TestOnlyTheLeaderSaysWhoIsAMember(t *testing.T) {
 	c := three(t)
 	c.write("a")
+	eventually(t, "the followers have the log", func() bool { // a write needs only one of them
+		return !slices.ContainsFunc(c.followers(), func(m *member) bool { return m.node.raft.Load().LastIndex() == 0 })
+	})
 	for id, want := range map[string]JoinStatus{c.followers()[0].node.ID(): JoinDone, "stranger": JoinRemoved} {
 		req := JoinRequest{Server: Server{ID: id, Addr: "127.0.0.1:1"}, StillMember: true}
 		if answer, err := c.leader().node.HandleJoin(t.Context(), req); err != nil || answer.Status != want {
