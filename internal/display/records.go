@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"slices"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -48,14 +49,26 @@ func ReplicaError(r *tarnv1.Replica) string {
 	return text
 }
 
-// Place returns the name of a replica's host, or its zone if the host is not visible, as used in
-// SHARE/HOST and SHARE/ZONE.
-func Place(r interface {
+// Placed is a record about one replica.
+type Placed interface {
 	GetHost() string
 	GetAvailabilityZone() string
-}) string {
+}
+
+// Place returns the name of a replica's host, or its zone if the host is not visible, as used in
+// SHARE/HOST and SHARE/ZONE.
+func Place(r Placed) string {
 	host, _, _ := strings.Cut(r.GetHost(), "@")
 	return cmp.Or(host, r.GetAvailabilityZone())
+}
+
+// PlaceAmong returns the Place of one of a share's replicas, as HOST#POOL if another one is on the same host.
+func PlaceAmong[R Placed](r R, all []R) string {
+	_, pool, _ := strings.Cut(r.GetHost(), "#")
+	if slices.ContainsFunc(all, func(other R) bool { return Place(other) == Place(r) && other.GetHost() != r.GetHost() }) {
+		return Place(r) + "#" + pool
+	}
+	return Place(r)
 }
 
 // Maker says who took the snapshot of a state.

@@ -48,7 +48,7 @@ func historyView(h *tarnv1.ShareHistory) view[*tarnv1.HistoryState] {
 		var places []string
 		for _, r := range h.GetReplicas() {
 			if slices.Contains(s.GetReplicaIds(), r.GetReplicaId()) {
-				places = append(places, placeText(r))
+				places = append(places, display.PlaceAmong(r, h.GetReplicas()))
 			}
 		}
 		return strings.Join(places, ", ")
@@ -97,9 +97,10 @@ func (a *app) reportChosenState(asked moment, taken *timestamppb.Timestamp) {
 func historiesText(s *tarnv1.Share) string {
 	var lines []string
 	for _, h := range s.GetHistories() {
-		line := placeText(h) + ": keeps " + h.GetKeep()
+		place := display.PlaceAmong(h, s.GetHistories())
+		line := place + ": keeps " + h.GetKeep()
 		if h.GetKeep() == "" || strings.EqualFold(h.GetKeep(), extraspec.KeepNone) {
-			line = placeText(h) + ": no policy"
+			line = place + ": no policy"
 		}
 		if text := extentText(h.GetExtent()); text != "" {
 			line += "; " + text

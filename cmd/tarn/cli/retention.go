@@ -10,6 +10,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/internal/display"
 )
 
 type shareRetention struct {
@@ -48,7 +49,7 @@ func (c *shareRetention) print(a *app, found *tarnv1.ShareRetention) error {
 	fmt.Fprintf(a.stdout, "policy: %s\n", policy)
 	for _, r := range found.GetReplicas() {
 		if r.GetKeep() != "" {
-			fmt.Fprintf(a.stdout, "policy on %s: %s\n", placeText(r), r.GetKeep())
+			fmt.Fprintf(a.stdout, "policy on %s: %s\n", display.PlaceAmong(r, found.GetReplicas()), r.GetKeep())
 		}
 	}
 	return retentionView.printList(a, a.stdout, found.GetReplicas())
