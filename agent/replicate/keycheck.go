@@ -23,6 +23,7 @@ type keyFile struct {
 	tried    time.Time
 	head     zfs.GUID  // the newest snapshot at that time
 	modified time.Time // of the file
+	missing  bool
 	misfit   error
 }
 
@@ -32,7 +33,7 @@ func (w *Worker) untilKeyTry(now time.Time) time.Duration {
 		return keyRetryEvery
 	}
 	every := keyRetryEvery
-	if w.key.misfit != nil || w.s.following() && w.key.head != w.s.f.versions.Newest().GUID {
+	if w.key.missing || w.key.misfit != nil || w.s.following() && w.key.head != w.s.f.versions.Newest().GUID {
 		every = keyEvery
 	}
 	return max(0, every-now.Sub(w.key.tried))
@@ -51,7 +52,7 @@ func (w *Worker) tryKeyFile(ctx context.Context) {
 	before, newest, file := w.key, w.s.f.versions.Newest(), w.cfg.Keys.Path(w.cfg.ShareID)
 	w.key = keyFile{tried: time.Now(), head: newest.GUID}
 	info, err := os.Stat(file)
-	if err != nil {
+	if w.key.missing = err != nil; w.key.missing {
 		return
 	}
 	w.key.modified = info.ModTime()

@@ -93,7 +93,7 @@ func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
 	if w.cfg.Keys != nil {
 		r.KeyFile = w.cfg.Keys.Path(w.cfg.ShareID)
 	}
-	r.KeyState = tarnv1.KeyState_KEY_STATE_AVAILABLE
+	r.KeyState, r.KeyFileMissing = tarnv1.KeyState_KEY_STATE_AVAILABLE, w.key.missing
 	if w.s.locked() || w.key.misfit != nil {
 		r.KeyState = tarnv1.KeyState_KEY_STATE_MISSING
 	}

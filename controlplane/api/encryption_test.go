@@ -9,6 +9,7 @@ import (
 	"tarn/controlplane/api/apitest"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
+	"tarn/controlplane/client"
 )
 
 // A replica of an encrypted share is promoted only where its key is; what is refused
@@ -86,6 +87,7 @@ func TestPromotionNeedsTheKey(t *testing.T) {
 	if err != nil || seen.GetObserved().GetKeyFile() != "" {
 		t.Errorf("users see the key's place %q, %v", seen.GetObserved().GetKeyFile(), err)
 	}
+	revertNeedsTheKeyFile(t, op, agents, share.GetId())
 	damaged := &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, Retrying: true}
 	report(&tarnv1.ReplicaReport{KeyState: tarnv1.KeyState_KEY_STATE_AVAILABLE, Error: damaged})
 	if got := refusal(op.Replicas, &tarnv1.PromoteReplicaRequest{}); !strings.Contains(got, "cannot read") {
@@ -94,5 +96,28 @@ func TestPromotionNeedsTheKey(t *testing.T) {
 	report(&tarnv1.ReplicaReport{KeyState: tarnv1.KeyState_KEY_STATE_AVAILABLE})
 	if _, err := op.Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{Id: target.GetId()}); err != nil {
 		t.Errorf("with the key: %v", err)
+	}
+}
+
+func revertNeedsTheKeyFile(t *testing.T, op *client.Client, agents map[string]tarnv1connect.AgentServiceClient, shareID string) {
+	share, err := op.Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: shareID})
+	if err != nil {
+		t.Fatal(err)
+	}
+	owner, err := op.Replicas.GetReplica(t.Context(), &tarnv1.GetRequest{Id: share.GetFencing().GetOwnerReplicaId()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, missing := range []bool{true, false} {
+		report := &tarnv1.ReplicaReport{ReplicaId: owner.GetId(), KeyState: tarnv1.KeyState_KEY_STATE_AVAILABLE, KeyFile: "/keys/x.key", KeyFileMissing: missing}
+		if _, err := agents[owner.GetHostId()].Report(t.Context(), &tarnv1.ReportRequest{
+			HostId: owner.GetHostId(), SessionId: "first", Sequence: uint64(100 + i), Replicas: []*tarnv1.ReplicaReport{report},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		_, err := op.Shares.RevertShare(t.Context(), &tarnv1.RevertShareRequest{Id: shareID, SnapshotId: shareID}) // no such snapshot
+		if err == nil || strings.Contains(err.Error(), "put its key into /keys/x.key") != missing {
+			t.Errorf("key file missing: %v; the revert gives %v", missing, err)
+		}
 	}
 }

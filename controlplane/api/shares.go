@@ -285,6 +285,9 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
 		share, err := who.Share(v, req.GetId())
+		if err == nil {
+			err = s.checkRevertKeys(v, who, share)
+		}
 		if err == nil && req.GetAt() != nil {
 			verb, err = planRevert(v, req, past, whole)
 		}
@@ -294,6 +297,28 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))
 	return s.respond(who, share, err)
+}
+
+// checkRevertKeys refuses a revert after which an encrypted dataset would stay locked. The clone that replaces the
+// dataset becomes its own encryption root, and the key has to be loaded again.
+func (s *shares) checkRevertKeys(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) error {
+	all := []*tarnv1.Share{share}
+	if share.GetGroupId() != "" {
+		all = append(all, v.MembersBelow(share)...)
+	}
+	for _, m := range all {
+		owner, _ := v.Replica(m.GetFencing().GetOwnerReplicaId())
+		seen := s.Soft.Observation(owner.GetId(), time.Now())
+		if !seen.GetKeyFileMissing() && seen.GetKeyState() != tarnv1.KeyState_KEY_STATE_MISSING {
+			continue
+		}
+		next := "ask the operator to put its key file on its host"
+		if who.IsOperator() {
+			next = "put its key into " + seen.GetKeyFile() + " on host " + hostPart(owner.GetHost())
+		}
+		return gate.Refused("id", "share %s is encrypted, and would stay locked after a revert; nothing was changed: %s, and repeat the command", quotedName(m), next)
+	}
+	return nil
 }
 
 // ExtendShare implements tarnv1connect.ShareServiceHandler.

@@ -171,6 +171,7 @@ func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 		KeyFile:       r.Report.GetKeyFile(),
 		History:       r.Report.GetHistory(),
 
+		KeyFileMissing:      r.Report.GetKeyFileMissing(),
 		DifferingProperties: r.Report.GetDifferingProperties(),
 	}
 	if r.current() && r.Report.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE {

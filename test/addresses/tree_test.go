@@ -3,6 +3,8 @@ package addresses
 import (
 	"strings"
 	"testing"
+	"fmt"
+	"path/filepath"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -77,8 +79,16 @@ func TestKernelTree(t *testing.T) {
 
 // revertsTree takes the whole tree back to a snapshot, and then moves it by force.
 func (s *site) revertsTree(sh func(string)) {
-	sh("umask 77; key=" + s.replica("users/safe", "agent1").GetObserved().GetKeyFile() + "; mkdir -p $(dirname $key); cat /tmp/key >$key")
 	s.tarn("group snapshot users --name good --wait")
+	key := s.replica("users/safe", "agent1").GetObserved().GetKeyFile()
+	s.refuses("share revert users good --wait --yes", "users/safe.* would stay locked.* "+key)
+	sh("umask 77; mkdir -p " + filepath.Dir(key) + "; cat /tmp/key >" + key)
+	s.eventually(func() error {
+		if seen := s.replica("users/safe", "agent1").GetObserved(); seen.GetKeyFileMissing() {
+			return fmt.Errorf("the key file is not found: %v", seen)
+		}
+		return nil
+	})
 	sh("zfs set quota=1G $A/ann; for d in . ann ann/mail safe; do echo bad >/srv/a/$d/file; done")
 	s.tarn("share revert users good --wait --yes")
 	sh(`cd /srv/a; test ! -e file; grep ann ann/file; grep last ann/mail/file; grep safe safe/file; test -e safe/heir/secret; touch ann/mail/reverted

@@ -3023,8 +3023,10 @@ type ReplicaReport struct {
 	Tree *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
 	// The active replica could not be unmounted, and will not begin the revert of this epoch.
 	RefusedRevertEpoch uint64 `protobuf:"varint,360,opt,name=refused_revert_epoch,json=refusedRevertEpoch,proto3" json:"refused_revert_epoch,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The key is loaded, and key_file does not exist.
+	KeyFileMissing bool `protobuf:"varint,361,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReplicaReport) Reset() {
@@ -3335,6 +3337,13 @@ func (x *ReplicaReport) GetRefusedRevertEpoch() uint64 {
 		return x.RefusedRevertEpoch
 	}
 	return 0
+}
+
+func (x *ReplicaReport) GetKeyFileMissing() bool {
+	if x != nil {
+		return x.KeyFileMissing
+	}
+	return false
 }
 
 // MirrorReport is one host's view of a writable share.
@@ -4650,7 +4659,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xbb\r\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xe6\r\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -4699,7 +4708,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\x12*\n" +
 	"\bmoved_to\x18\xc0\x02 \x01(\v2\x0e.tarn.v1.PlaceR\amovedTo\x12(\n" +
 	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\x121\n" +
-	"\x14refused_revert_epoch\x18\xe8\x02 \x01(\x04R\x12refusedRevertEpoch\"\xe4\x01\n" +
+	"\x14refused_revert_epoch\x18\xe8\x02 \x01(\x04R\x12refusedRevertEpoch\x12)\n" +
+	"\x10key_file_missing\x18\xe9\x02 \x01(\bR\x0ekeyFileMissing\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +

@@ -4847,9 +4847,11 @@ type ReplicaObservation struct {
 	HostSilent bool `protobuf:"varint,262,opt,name=host_silent,json=hostSilent,proto3" json:"host_silent,omitempty"`
 	// For a copy of a group: the name of the member that is furthest behind. The lag and replica_state
 	// are then that member's.
-	WorstMember   string `protobuf:"bytes,330,opt,name=worst_member,json=worstMember,proto3" json:"worst_member,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WorstMember string `protobuf:"bytes,330,opt,name=worst_member,json=worstMember,proto3" json:"worst_member,omitempty"`
+	// The key was loaded in another way, and key_file does not exist. A revert needs that file.
+	KeyFileMissing bool `protobuf:"varint,360,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReplicaObservation) Reset() {
@@ -5027,6 +5029,13 @@ func (x *ReplicaObservation) GetWorstMember() string {
 		return x.WorstMember
 	}
 	return ""
+}
+
+func (x *ReplicaObservation) GetKeyFileMissing() bool {
+	if x != nil {
+		return x.KeyFileMissing
+	}
+	return false
 }
 
 // TransferProgress describes one running stream.
@@ -10365,7 +10374,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xfc\x06\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xa7\a\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -10394,7 +10403,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12 \n" +
 	"\vhost_silent\x18\x86\x02 \x01(\bR\n" +
 	"hostSilent\x12\"\n" +
-	"\fworst_member\x18\xca\x02 \x01(\tR\vworstMember\"\xae\x02\n" +
+	"\fworst_member\x18\xca\x02 \x01(\tR\vworstMember\x12)\n" +
+	"\x10key_file_missing\x18\xe8\x02 \x01(\bR\x0ekeyFileMissing\"\xae\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tfrom_guid\x18\x02 \x01(\x06R\bfromGuid\x12\x17\n" +
