@@ -103,11 +103,21 @@ func (s *site) wire(server string, edit []func(map[string]any)) {
 			}
 		})
 	}
-	s.Enter(func(n dev.Node, _ *exec.Cmd) error {
-		f, err := os.Open(string(s.machines[n.Name]))
-		return errors.Join(err, unix.Setns(int(f.Fd()), unix.CLONE_NEWNET), f.Close())
-	})
+	s.Enter(s.enter)
 }
+
+// enter prepares the start of a node's process.
+func (s *site) enter(n dev.Node, cmd *exec.Cmd) error {
+	if cmd.Args[1] == string(dev.Agent) { // and not zpool
+		if err := s.startHelper(n.Name, cmd); err != nil {
+			return err
+		}
+	}
+	f, err := os.Open(string(s.machines[n.Name]))
+	return errors.Join(err, unix.Setns(int(f.Fd()), unix.CLONE_NEWNET), f.Close())
+}
+
+func (s *site) configFile(node string) string { return filepath.Join(s.Dir(), "config", node+".toml") }
 
 // machine connects one to the bridge, by its eth0 and the port NAME-N.
 func (s *site) machine(name string, addresses ...string) {
@@ -123,7 +133,7 @@ func (s *site) machine(name string, addresses ...string) {
 }
 
 func (s *site) configure(node string, edit func(map[string]any)) {
-	path, cfg := filepath.Join(s.Dir(), "config", node+".toml"), map[string]any{}
+	path, cfg := s.configFile(node), map[string]any{}
 	_, err := toml.DecodeFile(path, &cfg)
 	s.must(err)
 	edit(cfg)
