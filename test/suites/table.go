@@ -96,6 +96,7 @@ var needs = map[string]string{
 	"agent/endpoint":          "agent addresses kernel-addresses",
 	"agent/export":            "agent addresses kernel-exports kernel-6.1-exports",
 	"agent/gluster":           "agent writable kernel-writable kernel-writable-9",
+	"agent/home":              "agent zfs replicate install kernel-tree-helpers",
 	"agent/keys":              "agent kernel-encryption",
 	"agent/lease":             "agent chaos kernel-watchdog",
 	"agent/mirror":            "agent writable",
