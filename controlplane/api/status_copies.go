@@ -28,8 +28,9 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 		return
 	}
 	copies := slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return r.GetId() == owner.GetId() || isBeingRemoved(r) })
-	if slices.ContainsFunc(copies, raftfsm.IsLocalCopy) && t.hasOtherServer(owner) { // a copy on the owner's host dies with that
-		copies = slices.DeleteFunc(copies, func(r *tarnv1.Replica) bool { return raftfsm.IsLocalCopy(r) && r.GetHostId() == owner.GetHostId() })
+	beside := func(r *tarnv1.Replica) bool { return r.GetHostId() == owner.GetHostId() }
+	if slices.ContainsFunc(copies, beside) && t.hasOtherServer(owner) { // a copy on the owner's host dies with that
+		copies = slices.DeleteFunc(copies, beside)
 	}
 	complete := slices.ContainsFunc(copies, func(r *tarnv1.Replica) bool { return r.GetLaunchedAt() != nil })
 	if raftfsm.Mirrored(s) {
