@@ -81,7 +81,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 			return err
 		}
 		defer storage.Close() //nolint:errcheck // the process ends
-		if serve.Policy.Adopted, serve.Policy.Places, err = openRecords(cfg, storage); err != nil {
+		if serve.Policy.Places, err = place.Open(cfg.placeConfig(storage)); err != nil {
 			return err
 		}
 		group.Go(func() error { return exporter.Run(ctx) })
@@ -104,18 +104,6 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 	return group.Wait()
 }
 
-// openRecords loads the helper's records of the datasets outside of the base.
-func openRecords(cfg Config, storage Storage) (*privsep.Adopted, *place.Store, error) {
-	adopted, err := privsep.OpenAdopted(cfg.Helper.DataDir, cfg.Helper.Adopt)
-	if err != nil {
-		return nil, nil, err
-	}
-	settings := cfg.placeConfig(storage)
-	settings.Taken = adopted.Mounted
-	places, err := place.Open(settings)
-	return adopted, places, err
-}
-
 // helperExports creates the NFS servers in the helper, and records them on disk so that the dead-man
 // can find them.
 func helperExports(ctx context.Context, cfg Config, log *slog.Logger) (Exporter, error) {
@@ -129,7 +117,7 @@ func helperExports(ctx context.Context, cfg Config, log *slog.Logger) (Exporter,
 
 // policy returns the rules against which the helper checks calls.
 func (c Config) policy() privsep.Policy {
-	p := privsep.Policy{Base: c.Base, KeyDir: c.Encryption.KeyDir}
+	p := privsep.Policy{Base: c.Base, KeyDir: c.Encryption.KeyDir, Adopt: c.Helper.Adopt}
 	for _, pool := range c.Pools {
 		p.Pools = append(p.Pools, privsep.Pool{Name: pool.Name, Mountpoint: pool.Mountpoint})
 	}
@@ -205,7 +193,7 @@ func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	}, log)
 }
 
-// RecallAdopted rebuilds the helper's records of adopted datasets and of replicas in place from the marks
+// RecallAdopted rebuilds the helper's record of adopted datasets and of replicas in place from the marks
 // on the pools, so that they keep their mountpoints in a new installation. It must run as root, before
 // the helper starts.
 func RecallAdopted(ctx context.Context, cfg Config) error {
@@ -213,7 +201,7 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	adopted, places, err := openRecords(cfg, storage)
+	places, err := place.Open(cfg.placeConfig(storage))
 	if err != nil {
 		return errors.Join(err, storage.Close())
 	}
@@ -226,7 +214,7 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 			if id := replicate.PlacedBy(d, cfg.root(pool.Name)); id != "" {
 				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: replicate.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
-				errs = append(errs, adopted.Recall(name, d.Mountpoint, assignments))
+				errs = append(errs, places.PutRenamed(name, place.Record{Renaming: place.Taken, Found: d.Mountpoint, Original: assignments}, privsep.CheckPath))
 			}
 		}
 	}

@@ -11,7 +11,6 @@ import (
 
 	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/zfs"
 )
@@ -80,7 +79,7 @@ func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaim
 	if err := os.RemoveAll(filepath.Join(cfg.DataDir, rightsDir)); err != nil { // the saved rights name the former datasets
 		return err
 	}
-	return place.RenamePool(cfg.rootDir(), former, pool, privsep.AdoptedFile)
+	return place.RenamePool(cfg.rootDir(), former, pool)
 }
 
 // ownMarks sets a dataset's received marks locally, tarn:replica last.

@@ -217,7 +217,7 @@ func (s *Store) checkPath(p Place, dir, consent string, f finding) error {
 // overlap returns the mountpoint of another replica that lies within dir or contains it, or "". Replicas
 // must not nest, because their users can make symbolic links in them.
 func (s *Store) overlap(p Place, dir string) string {
-	var taken []string
+	taken := s.renamedMounts()
 	for _, below := range s.cfg.Bases {
 		taken = append(taken, below)
 	}

@@ -3,20 +3,16 @@ package place
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
-	"tarn/internal/durable"
 	"tarn/zfs"
 )
 
@@ -43,6 +39,8 @@ type Record struct {
 	// Original holds the NAME=VALUE pairs that give an existing dataset back. NAME=inherit stands for
 	// zfs inherit.
 	Original []string `json:"original,omitempty"`
+	// Renaming is set instead of Place for a dataset that is adopted by a rename below the base.
+	Renaming Renaming `json:"renaming,omitempty"`
 }
 
 // Engine is the part of the storage that a Store uses. It must run as root.
@@ -81,42 +79,17 @@ type Config struct {
 // Store is the record of one host. It is safe for concurrent use. A nil Store has no places.
 type Store struct {
 	cfg    Config
-	change sync.Mutex                        // serializes claims and releases
-	replay sync.Mutex                        // serializes the mounts of Replay
-	all    atomic.Pointer[map[string]Record] // by replica; replaced, never modified
+	change sync.Mutex               // serializes claims and releases
+	replay sync.Mutex               // serializes the mounts of Replay
+	all    atomic.Pointer[contents] // replaced, never modified
 }
-
-const recordFile = "places.json"
 
 // Open loads the record.
 func Open(cfg Config) (*Store, error) {
-	all, err := load[Record](filepath.Join(cfg.Dir, recordFile))
+	all, err := loadContents(cfg.Dir)
 	s := &Store{cfg: cfg}
 	s.all.Store(&all)
 	return s, err
-}
-
-func load[T any](file string) (map[string]T, error) {
-	all := map[string]T{}
-	text, err := os.ReadFile(file)
-	if err == nil {
-		err = json.Unmarshal(text, &all)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read %s: %w", file, err)
-	}
-	return all, nil
-}
-
-func save[T any](file string, all map[string]T) error {
-	text, err := json.Marshal(all)
-	if err == nil {
-		err = durable.Replace(file, text)
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", file, err)
-	}
-	return nil
 }
 
 // Recorded returns the name under which the record in dir has a replica. The name is "" if another
@@ -131,7 +104,7 @@ func (s *Store) records() map[string]Record {
 	if s == nil {
 		return nil
 	}
-	return *s.all.Load()
+	return s.all.Load().places
 }
 
 // Of returns the record of a dataset.
@@ -233,10 +206,14 @@ func (s *Store) replace(replica string, next *Record) error {
 		}
 		all[replica] = *next
 	}
-	if err := save(filepath.Join(s.cfg.Dir, recordFile), all); err != nil {
+	return s.store(contents{all, s.all.Load().renamed})
+}
+
+func (s *Store) store(next contents) error {
+	if err := next.save(s.cfg.Dir); err != nil {
 		return err
 	}
-	s.all.Store(&all)
+	s.all.Store(&next)
 	return nil
 }
 
@@ -296,37 +273,4 @@ func Disallow(dir, dataset string, tree bool) error {
 	}
 	delete(all, dataset)
 	return save(file, all)
-}
-
-// RenamePool gives the datasets in root's records in dir the new name of their pool. Neither the helper nor the agent
-// may be running. others are further files whose keys are datasets.
-func RenamePool(dir, former, pool string, others ...string) error {
-	rename := func(name string) string {
-		if within(name, former) {
-			return pool + strings.TrimPrefix(name, former)
-		}
-		return name
-	}
-	records, err := load[Record](filepath.Join(dir, recordFile))
-	if err != nil {
-		return err
-	}
-	for id, r := range records {
-		r.Dataset = rename(r.Dataset)
-		records[id] = r
-	}
-	for _, name := range append(others, allowedFile) {
-		all, unread := load[json.RawMessage](filepath.Join(dir, name))
-		renamed := map[string]json.RawMessage{}
-		for dataset, value := range all {
-			renamed[rename(dataset)] = value
-		}
-		if err = errors.Join(err, unread); len(all) > 0 {
-			err = errors.Join(err, save(filepath.Join(dir, name), renamed))
-		}
-	}
-	if err != nil || len(records) == 0 {
-		return err
-	}
-	return save(filepath.Join(dir, recordFile), records)
 }

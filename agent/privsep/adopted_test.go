@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"tarn/agent/place"
 )
 
 // The helper allows with a dataset outside of the base what puts it back as it was, and no more.
@@ -50,11 +52,11 @@ func TestAdoptionWidensLittle(t *testing.T) {
 			ran = append(ran, "adopt")
 			continue
 		}
-		adopted, err := OpenAdopted(dir, len(ran) > 0) // each call is that of a new helper
+		places, err := place.Open(place.Config{Dir: dir}) // each call is that of a new helper
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := NewServer(Config{Policy: Policy{Pools: []Pool{{Name: "tank"}}, Base: "tarn", Adopted: adopted}, Command: tools})
+		s := NewServer(Config{Policy: Policy{Pools: []Pool{{Name: "tank"}}, Base: "tarn", Adopt: len(ran) > 0, Places: places}, Command: tools})
 		if _, err := s.allow(t.Context(), call{Verb: toolZFS, Args: words[1:]}); (err == nil) != (words[0] == "yes") {
 			t.Errorf("%v: %v", words, err)
 		}

@@ -77,7 +77,7 @@ func (p Policy) allowedMountpoint(dataset string) string {
 func (p Policy) checkMountpoints(dataset string, assignments []string) error {
 	for _, a := range assignments {
 		dir, ok := strings.CutPrefix(a, "mountpoint=")
-		former := p.kind(dataset) == kindReplica && p.Adopted.mountedAt(dir)
+		former := p.kind(dataset) == kindReplica && p.Places.WasMountedAt(dir)
 		if r, inPlace := p.Places.Of(dataset); inPlace {
 			former = dir != "" && dir == r.Found
 		}

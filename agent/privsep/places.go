@@ -26,7 +26,8 @@ func (p Policy) originals(dataset string) []string {
 	if r, ok := p.Places.Of(dataset); ok {
 		return r.Original
 	}
-	return p.Adopted.list()[dataset].Assignments
+	r, _ := p.Places.Renamed(dataset)
+	return r.Original
 }
 
 // checkHarmless requires that a new dataset in place grants no privileges, and is neither shared nor mounted.

@@ -28,9 +28,9 @@ type Policy struct {
 	Base string
 	// KeyDir holds the keys of encrypted shares. If it is empty, no key may be loaded.
 	KeyDir string
-	// Adopted records the adopted datasets outside of the base. It may be nil.
-	Adopted *Adopted
-	// Places records the replicas in place. It may be nil.
+	// Adopt lets the agent adopt further datasets by a rename.
+	Adopt bool
+	// Places records the replicas in place, and the datasets that were adopted by a rename. It may be nil.
 	Places *place.Store
 
 	also  []string // additional assignments to allow, for tests
@@ -169,7 +169,7 @@ func (p Policy) mountable(dir string) error {
 
 // ownPath reports whether dir is the mountpoint of an adopted dataset or of a replica in place.
 func (p Policy) ownPath(dir string) bool {
-	return p.Adopted.mountedAt(dir) || slices.Contains(p.Places.Paths(), dir)
+	return p.Places.WasMountedAt(dir) || slices.Contains(p.Places.Paths(), dir)
 }
 
 // exportable accepts only the mountpoint of a single replica. Exporting the parent directory would

@@ -238,7 +238,7 @@ func (p Policy) checkRename(args []string) error {
 			}
 			return two(p.snapshot, p.snapshot)(args)
 		}
-		if len(args) == 2 && p.Adopted.has(args[1]) && !p.inPlace(args[1]) {
+		if len(args) == 2 && p.adopted(args[1]) && !p.inPlace(args[1]) {
 			return p.is(kindReplica)(args[0])
 		}
 		return two(p.orAdopted(p.below), p.is(kindReplica, kindKept))(args)
@@ -270,7 +270,7 @@ func (p Policy) checkInherit(args []string) error {
 		if len(args) != 2 {
 			return fmt.Errorf("%d arguments, two are needed", len(args))
 		}
-		if (args[0] == "readonly" || args[0] == "mountpoint") && p.Adopted.has(args[1]) {
+		if (args[0] == "readonly" || args[0] == "mountpoint") && p.adopted(args[1]) {
 			return nil
 		}
 		if slices.Contains(p.originals(args[1]), args[0]+inheritedValue) {
