@@ -77,7 +77,7 @@ func chaos(name string, s step) suite {
 var (
 	// kernelOnly need the kernel's ZFS or NFS, and so a row of test/vm/suites.
 	kernelOnly = []string{
-		"TestKernel", "TestKernelNFS.*", "TestKernelTree", "TestKernelOffsite", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
+		"TestKernel", "TestKernelNFS.*", "TestKernelTree.*", "TestKernelOffsite", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
 		"TestClientsOfOthersKeepAShareInUse", "TestWatchdogsDriver", "TestIdlePoolsAreNotWritten", "TestEncryptedSharesOnZFS",
 		"TestRawStreamsReturn", "TestChangedKeyTravels", "TestZSuspendedPool",
 	}
