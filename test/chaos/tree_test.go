@@ -258,10 +258,25 @@ func (r *treeRun) schedule(n int) {
 	}
 }
 
-// tidy finishes the user's work on a host: it destroys the excluded datasets, and mounts those that a failed
-// command has left unmounted.
-const tidy = `for d in $(zfs get -rH -s local -o name,value tarn:exclude $T | awk '$2 == "on" && $1 !~ /@/ { print $1 }'); do zfs destroy -r $d || true; done
+// tidyScript finishes the user's work on a host: it destroys the excluded datasets, and mounts those that a failed
+// command has left unmounted. It prints the files that it has destroyed, since a dataset may have been created below
+// an excluded one, or moved there.
+const tidyScript = `for d in $(zfs get -rH -s local -o name,value tarn:exclude $T | awk '$2 == "on" && $1 !~ /@/ { print $1 }'); do
+		had=$(for s in $(zfs list -rH -t snapshot -o name $d | grep @written); do echo $s $(zfs send $s | grep -aoE 'd[0-9]+-[0-9]+[.]file' | sort -u); done)
+		zfs destroy -r $d || true
+		echo "$had" | while read -r s file; do case $(zfs list $s 2>&1) in *"does not exist"*) echo destroyed $file ;; esac; done
+	done
 	for d in $(zfs list -rH -o name,mounted,canmount $T | awk '$2 == "no" && $3 == "on" { print $1 }'); do mountpoint -q $M && zfs mount $d || true; done`
+
+func (r *treeRun) tidy(host string) {
+	out, _ := r.on(host, tidyScript) // the comparison of whole shows its failures
+	for line := range strings.Lines(out) {
+		if file, ok := strings.CutPrefix(strings.TrimSpace(line), "destroyed "); ok && r.files[file] {
+			r.t.Logf("  %s: destroy %s with an excluded dataset", host, file)
+			delete(r.files, file)
+		}
+	}
+}
 
 // takeIn finds the command for a dataset that a forced failover has left behind, when the group is back.
 var takeIn = regexp.MustCompile("zfs set tarn:exclude=off [^`]+")
@@ -274,7 +289,7 @@ func (r *treeRun) whole(ctx context.Context) error {
 	group := r.seen.share(r.shares[0])
 	owner, copies := r.seen.owner(group.GetId())
 	for _, host := range r.names(dev.Agent) {
-		_, _ = r.on(host, tidy) // the comparison below shows its failures
+		r.tidy(host)
 	}
 	if advice := takeIn.FindString(owner.GetObserved().GetError().GetMessage()); advice != "" {
 		_, _ = r.on(hostOf(owner), advice)
