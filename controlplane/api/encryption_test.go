@@ -7,9 +7,9 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/api/apitest"
+	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
-	"tarn/controlplane/client"
 )
 
 // A replica of an encrypted share is promoted only where its key is; what is refused

@@ -3,9 +3,9 @@ package display
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
-	"slices"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 

@@ -1,10 +1,10 @@
 package addresses
 
 import (
-	"strings"
-	"testing"
 	"fmt"
 	"path/filepath"
+	"strings"
+	"testing"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )

@@ -9,8 +9,8 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
-	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type shareRetention struct {
