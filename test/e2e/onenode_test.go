@@ -51,12 +51,19 @@ func TestOneAddressIsEnough(t *testing.T) {
 // onlyAddress leaves a configuration one address under key, and no gossip.
 func onlyAddress(t *testing.T, file, key, address string) {
 	t.Helper()
+	configure(t, file, func(cfg map[string]any) {
+		cfg[key] = []string{address}
+		delete(cfg, "gossip")
+	})
+}
+
+func configure(t *testing.T, file string, edit func(map[string]any)) {
+	t.Helper()
 	var cfg map[string]any
 	if _, err := toml.DecodeFile(file, &cfg); err != nil {
 		t.Fatal(err)
 	}
-	cfg[key] = []string{address}
-	delete(cfg, "gossip")
+	edit(cfg)
 	text, err := toml.Marshal(cfg)
 	if err = errors.Join(err, os.WriteFile(file, text, 0o600)); err != nil {
 		t.Fatal(err)

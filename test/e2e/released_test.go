@@ -33,14 +33,16 @@ var stored = map[string]struct {
 	divergentCopy string
 	replicas      int
 }{
-	"c0f5323.tar.gz": {raftfsm.Version6, "3034245851139422501", 2},
-	"074b574.tar.gz": {raftfsm.Version7, "13473090479733415180", 3},
-	"d900d7c.tar.gz": {raftfsm.Version8, "423692065491820515", 6},
+	"c0f5323.tar.gz":  {raftfsm.Version6, "3034245851139422501", 2},
+	"074b574.tar.gz":  {raftfsm.Version7, "13473090479733415180", 3},
+	"d900d7c.tar.gz":  {raftfsm.Version8, "423692065491820515", 6},
+	"1ce155b7.tar.gz": {raftfsm.Version9, "3609053184990976443", 7},
 }
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a
 // snapshot, a rule, a user, a planned promotion, and a forced one that left a divergent copy.
 // From command version 8 on it also has a dataset in place, a group and a receiver of notifications.
+// From version 9 on it has a local copy, and an off-site host with its records and an encrypted backup.
 // released/COMMIT.tar.gz has the state directory of `tarn dev`, without its certificates,
 // and a backup of the same state.
 func TestReleased(t *testing.T) {
@@ -69,17 +71,29 @@ func opensReleased(t *testing.T, archive string) {
 	if err := certify(processes); err != nil {
 		t.Fatal(err)
 	}
-	c, want := run(t, processes), stored[filepath.Base(archive)]
+	want, backups := stored[filepath.Base(archive)], []string{filepath.Join(dir, "backup")}
+	if want.version >= raftfsm.Version9 {
+		backups = append(backups, filepath.Join(dir, "decrypted"))
+		if err := decryptBackup(dir, backups[1]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := run(t, processes)
 	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, want.replicas) })
 	c.copiesNewFile()
 	c.hasWhatWasStored(want.divergentCopy)
 	if want.version >= raftfsm.Version8 {
 		c.hasWhatVersion8Stored()
 	}
+	if want.version >= raftfsm.Version9 {
+		c.hasWhatVersion9Stored()
+	}
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.hasFiles("web", "docs/first.txt", "docs/second.txt", "docs/third.txt", "docs/fourth.txt")
-	if out := c.must("operator", "snapshot", "inspect", filepath.Join(dir, "backup")); !strings.Contains(out, "checksum right") {
-		t.Errorf("the backup: %s", out)
+	for _, file := range backups {
+		if out := c.must("operator", "snapshot", "inspect", file); !strings.Contains(out, "checksum right") {
+			t.Errorf("%s: %s", file, out)
+		}
 	}
 }
 
@@ -215,6 +229,9 @@ func certify(c *dev.Cluster) error {
 			return err
 		}
 		subject := identity.Subject{Role: role, ID: strings.TrimSpace(string(id)), IPs: []net.IP{net.ParseIP(n.IP)}}
+		if n.Name == offsiteHost {
+			subject.Role, subject.IPs = identity.RoleOffsite, nil
+		}
 		if err := errors.Join(issue(n.Name, subject), os.WriteFile(filepath.Join(pki(n.Name), "gossip.key"),
 			[]byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600)); err != nil {
 			return err

@@ -24,8 +24,8 @@ import (
 
 // lastRelease is the newest released commit, and lastVersion its command version.
 const (
-	lastRelease = "d900d7c"
-	lastVersion = raftfsm.Version8
+	lastRelease = "1ce155b7"
+	lastVersion = raftfsm.Version9
 )
 
 // TestRollingUpgrade replaces the last release by this build, one node at a time. After each node the
@@ -44,7 +44,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.check(os.Remove(installed), os.Symlink(suite.binary, installed))
 	for _, n := range c.Nodes() {
 		if n.Kind == dev.Control {
-			c.needsAllNodesUpgraded()
+			c.keepsCommandVersion()
 		}
 		c.check(c.Terminate(t.Context(), n.Name), c.Start(n.Name), c.Ready(t.Context()))
 		c.movesThereAndBack("after-" + n.Name)
@@ -57,11 +57,9 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		return nil
 	})
-	if err := c.inviteOffsite(); err != nil {
-		t.Errorf("after the upgrade: %v", err)
-	}
 	c.hasWhatWasStored(c.divergentCopy())
 	c.hasWhatVersion8Stored()
+	c.hasWhatVersion9Stored()
 }
 
 func (c *cluster) commandVersion(ctx context.Context) uint32 {
@@ -69,17 +67,9 @@ func (c *cluster) commandVersion(ctx context.Context) uint32 {
 	return status.GetCommandVersion()
 }
 
-func (c *cluster) inviteOffsite() error {
-	_, err := c.api.Operator.CreateJoinToken(c.t.Context(), &tarnv1.CreateJoinTokenRequest{Role: "offsite"})
-	return err
-}
-
-// needsAllNodesUpgraded is called while a node of the last release runs, which a newer command would halt.
-func (c *cluster) needsAllNodesUpgraded() {
+// keepsCommandVersion is called while a node of the last release runs, which a newer command would halt.
+func (c *cluster) keepsCommandVersion() {
 	c.t.Helper()
-	if err := c.inviteOffsite(); err == nil {
-		c.t.Error("an off-site host was invited before all nodes were upgraded")
-	}
 	if version := c.commandVersion(c.t.Context()); version != lastVersion {
 		c.t.Errorf("the command version is %d, want %d", version, lastVersion)
 	}
@@ -122,8 +112,9 @@ func TestRecordRelease(t *testing.T) {
 	t.Log("the divergent copy is", c.divergentCopy())
 	c.must("operator", "snapshot", "save", filepath.Join(madeIn, "backup"))
 	c.check(c.TerminateAll(t.Context()))
+	c.keepBackupSecret()
 	archive := filepath.Join("released", suite.record+".tar.gz")
-	pack := exec.Command("tar", "-czf", archive, "--hard-dereference", "-C", madeIn, "nodes", "config", "dev.json", "backup")
+	pack := exec.Command("tar", "-czf", archive, "--hard-dereference", "-C", madeIn, "nodes", "config", "dev.json", "backup", backupSecret)
 	if out, err := pack.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -141,21 +132,23 @@ func buildCommit(t *testing.T, commit string) string {
 	return filepath.Join(dir, "tarn")
 }
 
-// released starts a cluster with two hosts, whose nodes run the given program.
+// released starts a cluster with two hosts and an off-site host, whose nodes run the given program.
 func released(t *testing.T, dir, binary string, o dev.Options) *cluster {
 	t.Helper()
-	o.Agents, o.Zones, o.NFS3, o.Pace = 2, 2, true, 2
+	o.Agents, o.Zones, o.NFS3, o.Pace = 3, 2, true, 2
 	processes, err := dev.Create(dir, binary, o)
 	if err != nil {
 		t.Fatal(err)
 	}
+	makeOffsite(t, processes)
 	return run(t, processes)
 }
 
-// stock gives a new cluster everything that hasWhatWasStored and hasWhatVersion8Stored look for.
+// stock gives a new cluster everything that hasWhatWasStored and the checks of the later versions look for.
 func (c *cluster) stock() {
 	c.t.Helper()
-	c.offline(func(one, _ *dirzfs.Host, pools [2]string) {
+	c.offline(func(one, two *dirzfs.Host, pools [2]string) {
+		c.makeForeign(two, pools[1]+"/photos")
 		// The root of the tree is a container, since mounts of this storage do not nest.
 		c.check(one.Create(c.t.Context(), pools[0]+"/users", map[string]string{zfs.PropCanMount: "off"}, false))
 		for _, name := range []string{"home", "users/ann", "users/bob"} {
@@ -184,6 +177,7 @@ func (c *cluster) stock() {
 	}
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.diverge()
+	c.stockCopies()
 }
 
 // diverge writes to the share web on agent2 while that cannot send, and forces the share back to agent1.
