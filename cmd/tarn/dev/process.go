@@ -59,7 +59,11 @@ func (p process) signal(sig syscall.Signal) error {
 	if p.state() == "" {
 		return os.ErrProcessDone
 	}
-	return syscall.Kill(p.PID, sig)
+	err := syscall.Kill(p.PID, sig)
+	if errors.Is(err, syscall.ESRCH) { // it has ended since
+		return os.ErrProcessDone
+	}
+	return err
 }
 
 func (c *Cluster) runFile(node string) string { return filepath.Join(c.dir, "run", node+".json") }
