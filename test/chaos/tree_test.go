@@ -24,13 +24,15 @@ type treeRun struct {
 	chance *rand.Rand
 	// files has the name of one file in each dataset that was created and not destroyed.
 	files map[string]bool
+	// seenOn has the hosts on which a file has been seen in a replica.
+	seenOn map[string]map[string]bool
 }
 
 // The schedules of TestChaos, while members are created, renamed, swapped and destroyed. The members always have one
 // owner, and no copy has the file of another member. Afterwards the copy has the owner's datasets, and no file is gone
 // from the disks.
 func TestChaosOfATree(t *testing.T) {
-	r := &treeRun{chance: rand.New(rand.NewPCG(suite.seed, 0)), files: map[string]bool{}}
+	r := &treeRun{chance: rand.New(rand.NewPCG(suite.seed, 0)), files: map[string]bool{}, seenOn: map[string]map[string]bool{}}
 	r.run = &run{arena: newArena(t, dev.Options{Servers: servers, Agents: 2, Zones: 2, Storage: "zfs"}), counts: map[string]int{}, discarded: map[string]bool{}}
 	r.seen = newObserver(r.arena)
 	t.Logf("repeat with: make chaos SEED=%d", suite.seed)
@@ -202,6 +204,26 @@ const filesByShare = `zfs get -rH -s local -o name,value tarn:share ${T%%/*} | g
 	newest=$(zfs list -rH -t snapshot -s createtxg -o name $d | grep "^$d@" | tail -1)
 	[ -z "$newest" ] || echo $share $(zfs send $newest | grep -aoE 'd[0-9]+-[0-9]+[.]file' | sort -u); done`
 
+// filesOfReplicas runs filesByShare, and notes the files in seenOn.
+func (r *treeRun) filesOfReplicas(host string) (string, error) {
+	out, err := r.on(host, filesByShare)
+	for file := range strings.FieldsSeq(out) {
+		if r.seenOn[file] == nil {
+			r.seenOn[file] = map[string]bool{}
+		}
+		r.seenOn[file][host] = true
+	}
+	return out, err
+}
+
+// hadCopy reports whether a file is or was in a replica on another host.
+func (r *treeRun) hadCopy(file, host string) bool {
+	return slices.ContainsFunc(r.names(dev.Agent), func(other string) bool {
+		_, _ = r.filesOfReplicas(other) // the earlier looks count, too
+		return other != host && r.seenOn[file][other]
+	})
+}
+
 // mixedUp reports a file that is in the datasets of two members. Each file was written into one dataset.
 func (r *treeRun) mixedUp(ctx context.Context) error {
 	all, err := r.members(ctx)
@@ -210,7 +232,7 @@ func (r *treeRun) mixedUp(ctx context.Context) error {
 	}
 	memberOf := map[string]string{}
 	for _, host := range r.names(dev.Agent) {
-		out, err := r.on(host, filesByShare)
+		out, err := r.filesOfReplicas(host)
 		if err != nil {
 			return err
 		}
@@ -268,10 +290,11 @@ const tidyScript = `for d in $(zfs get -rH -s local -o name,value tarn:exclude $
 	done
 	for d in $(zfs list -rH -o name,mounted,canmount $T | awk '$2 == "no" && $3 == "on" { print $1 }'); do mountpoint -q $M && zfs mount $d || true; done`
 
+// tidy runs tidyScript. Only a dataset that never had a copy may lose its file that way.
 func (r *treeRun) tidy(host string) {
 	out, _ := r.on(host, tidyScript) // the comparison of whole shows its failures
 	for line := range strings.Lines(out) {
-		if file, ok := strings.CutPrefix(strings.TrimSpace(line), "destroyed "); ok && r.files[file] {
+		if file, ok := strings.CutPrefix(strings.TrimSpace(line), "destroyed "); ok && r.files[file] && !r.hadCopy(file, host) {
 			r.t.Logf("  %s: destroy %s with an excluded dataset", host, file)
 			delete(r.files, file)
 		}
