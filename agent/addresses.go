@@ -24,11 +24,14 @@ func (l *hostLease) end(replicaID string) (time.Duration, bool) {
 	return r.Until, ok && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
+var errLeaseEnded = errors.New("the lease has ended")
+
 // leasedExports wraps the exporter for one replica. For a writable export at an endpoint it adds the
 // lease's end, at which the address expires, and the clients that were last connected to it.
 type leasedExports struct {
 	replicate.Exporter
 	slots              slots
+	order              *exportOrder
 	lease              *hostLease
 	clients            *connections
 	shareID, replicaID string
@@ -36,38 +39,41 @@ type leasedExports struct {
 
 // Apply implements replicate.Exporter.
 func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
+	if !readOnly {
+		e.order.awaitMembers(ctx, e.replicaID, func() bool { _, held := e.lease.end(e.replicaID); return held })
+		if _, held := e.lease.end(e.replicaID); !held && e.lease.workers.assignment(e.replicaID).GetGroupId() != "" {
+			return nil, nil, errLeaseEnded
+		}
+	}
 	if !readOnly && replicate.HasEndpoint(want) {
-		e.lease.workers.awaitMemberExports(ctx, e.replicaID)
 		defer e.slots.take(ctx)()
 		end, held := e.lease.end(e.replicaID)
 		if !held {
-			return nil, nil, errors.New("the lease has ended")
+			return nil, nil, errLeaseEnded
 		}
 		want = proto.CloneOf(want)
 		want.LeaseEnd, want.FormerClients = int64(end), e.clients.of(e.shareID)
 	}
-	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
+	paths, refused, err := e.Exporter.Apply(ctx, mountpoint, want, readOnly)
+	if err == nil && readOnly {
+		e.order.exported.Delete(e.replicaID)
+	} else if err == nil {
+		e.order.exported.Store(e.replicaID, true)
+	}
+	return paths, refused, err
 }
 
-// memberPatience is how long the root of a group waits for its members before it takes its address.
-const memberPatience = 30 * time.Second
+// Suspend implements replicate.Exporter.
+func (e leasedExports) Suspend(ctx context.Context, mountpoint string) error {
+	e.order.awaitParents(ctx, e.replicaID)
+	defer e.order.exported.Delete(e.replicaID)
+	return e.Exporter.Suspend(ctx, mountpoint)
+}
 
-// awaitMemberExports holds the first export of a group's root back until the members are exported. Clients
-// that return to the address earlier would find their file handles stale.
-func (w *workers) awaitMemberExports(ctx context.Context, replicaID string) {
-	root := w.assignment(replicaID)
-	exported := func(id string) bool { return w.report(id).GetWritable() && len(w.report(id).GetExports()) > 0 }
-	if root.GetTree() == nil || exported(replicaID) {
-		return
-	}
-	pending := func(as *tarnv1.Assignment) bool {
-		return as.GetExports().GetMember() && as.GetExports().GetService().GetId() == replicaID && !exported(as.GetReplicaId())
-	}
-	for end := time.Now().Add(memberPatience); slices.ContainsFunc(w.assignments(), pending) && time.Now().Before(end); {
-		if wait(ctx, 50*time.Millisecond) != nil {
-			return
-		}
-	}
+// Remove implements replicate.Exporter.
+func (e leasedExports) Remove(ctx context.Context, mountpoint string) error {
+	e.order.exported.Delete(e.replicaID)
+	return e.Exporter.Remove(ctx, mountpoint)
 }
 
 // renewAddresses periodically extends the endpoints' addresses to the current ends of their leases,

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"google.golang.org/protobuf/proto"
@@ -104,13 +105,14 @@ func TestLostLeaseSuspends(t *testing.T) {
 	check(t, p.await(t, replica, "writable again", writable).GetMountpoint(), "f", "data")
 }
 
-func TestSecondaryFollowsOverTheWire(t *testing.T) {
-	p := newPlane()
+// following starts two agents, of which the second follows the first. That has the file f, and takes a snapshot every cadence.
+func following(t *testing.T, p *plane, cadence time.Duration) (a, b *host, first, second string) {
 	ca := newCA(t)
-	a, b := newHost(t, p, ca, "a"), newHost(t, p, ca, "b")
+	a, b = newHost(t, p, ca, "a"), newHost(t, p, ca, "b")
 	share, first := ids(t)
-	_, second := ids(t)
+	_, second = ids(t)
 	owner := active(share, first, 1)
+	owner.Cadence, owner.Rpo = durationpb.New(cadence), durationpb.New(10*cadence)
 	owner.Peers = []*tarnv1.Peer{{ReplicaId: second, HostId: b.id}}
 	a.assign(owner)
 	copying := proto.CloneOf(owner)
@@ -121,6 +123,22 @@ func TestSecondaryFollowsOverTheWire(t *testing.T) {
 	a.start()
 	put(t, p.await(t, first, "writable", writable).GetMountpoint(), "f", "data")
 	b.start()
+	p.await(t, second, "following", func(r *tarnv1.ReplicaReport) bool { return r.GetReady() && r.GetMountpoint() != "" })
+	return a, b, first, second
+}
+
+func TestCopyGetsTheLastWritesOfAnAgentThatStops(t *testing.T) {
+	p := newPlane()
+	a, _, first, second := following(t, p, time.Hour)
+	put(t, p.await(t, first, "writable", writable).GetMountpoint(), "last", "data")
+	a.stop()
+	copied := p.await(t, second, "mounted", func(r *tarnv1.ReplicaReport) bool { return r.GetMountpoint() != "" }).GetMountpoint()
+	check(t, copied, "last", "data")
+}
+
+func TestSecondaryFollowsOverTheWire(t *testing.T) {
+	p := newPlane()
+	_, b, _, second := following(t, p, time.Second)
 	eventually(t, "copied", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()

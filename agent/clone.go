@@ -100,7 +100,7 @@ func (a *Agent) runSuperseded(ctx context.Context) error {
 		for retired, sequence := false, uint64(1); ; sequence++ {
 			a.liveness.beat(loopReports)
 			if !retired {
-				err := a.retire()
+				err := errors.Join(a.retire(), a.dismissExcept(ctx, func() []*tarnv1.Assignment { return nil }))
 				if retired = err == nil; err != nil {
 					a.cfg.Logger.Error("what this life served could not be taken out of reach yet", "err", err)
 				}

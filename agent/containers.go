@@ -159,6 +159,23 @@ func (t *trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, exclu
 	return err
 }
 
+// spare keeps the volumes below members, and the excluded datasets that are mounted elsewhere, as they are when the
+// group leaves this host.
+func (t *trees) spare(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset, volumes map[string]bool) (err error) {
+	names := maps.Clone(volumes)
+	for _, d := range excluded {
+		if d.Local(zfs.PropSpared)+d.Local(naming.MarkReplica) == "" && !t.inMember(d, group) {
+			names[d.Name] = true
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) { // parents first
+		if t.cfg.Storage == StorageZFS {
+			err = errors.Join(err, unlessMissing(t.places.Do(ctx, place.Spare, place.Place{Dataset: name, Tree: group.GetGroupId()})))
+		}
+	}
+	return err
+}
+
 // inMember reports whether a dataset lies in a member's, and is mounted there.
 func (t *trees) inMember(d zfs.Dataset, group *tarnv1.Assignment) bool {
 	return slices.ContainsFunc(t.workers.assignments(), func(as *tarnv1.Assignment) bool {

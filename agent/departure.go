@@ -97,7 +97,7 @@ func (d *Departure) Run(ctx context.Context) (err error) {
 // replicas that ZFS would mount at boot.
 func (d *Departure) restoreOthers(ctx context.Context, pool string) error {
 	list, err := d.storage.Datasets(ctx, pool)
-	if err = cmp.Or(err, place.EndDeferrals(ctx, d.storage, list)); err != nil {
+	if err = cmp.Or(err, place.EndDeferrals(ctx, d.storage, list), place.EndSparing(ctx, d.storage, list)); err != nil {
 		return err
 	}
 	below := map[string]bool{}
@@ -155,16 +155,22 @@ func AnnounceDeparture(cfg Config, cluster bool) (io.Closer, error) {
 	return file, nil
 }
 
+// departure returns the text of leavingFile, and whether that announces a departure now.
+func (a *Agent) departure() (text string, announced bool) {
+	file, err := os.Open(filepath.Join(a.cfg.DataDir, leavingFile))
+	if err != nil {
+		return "", false
+	}
+	defer file.Close() //nolint:errcheck // it was not written
+	content, err := io.ReadAll(file)
+	return string(content), err == nil && errors.Is(syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
+}
+
 // stayingAtDeparture returns the replicas that stay mounted although the agent stops. The dead-man guards them until
 // the cluster has ended their shares, so that no copy is promoted beside them.
 func (a *Agent) stayingAtDeparture() map[string]bool {
-	file, err := os.Open(filepath.Join(a.cfg.DataDir, leavingFile))
-	if err != nil {
-		return nil
-	}
-	defer file.Close() //nolint:errcheck // it was not written
-	text, err := io.ReadAll(file)
-	if err != nil || !errors.Is(syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
+	text, announced := a.departure()
+	if !announced {
 		return nil
 	}
 	replicas := map[string]string{} // by share
@@ -174,7 +180,8 @@ func (a *Agent) stayingAtDeparture() map[string]bool {
 		}
 	}
 	var answer *tarnv1.LeaveResponse
-	if string(text) == tellCluster {
+	if text == tellCluster {
+		var err error
 		if answer, err = Leave(context.Background(), a.cfg, slices.Sorted(maps.Keys(replicas)), false); err != nil {
 			a.cfg.Logger.Warn("the cluster has not ended this host's shares, so they are unmounted", "err", err)
 			return nil
@@ -201,6 +208,23 @@ func (d *Departure) Served() (shareIDs []string) {
 func (d *Departure) Follow(answer *tarnv1.LeaveResponse) {
 	for i, l := range d.Datasets {
 		d.Datasets[i].Active = l.Active && !slices.Contains(answer.GetContinuedShareIds(), l.ShareID())
+	}
+}
+
+// Copies returns the replicas whose datasets become read-only.
+func (d *Departure) Copies() map[string]bool {
+	ids := map[string]bool{}
+	for _, l := range d.Datasets {
+		ids[l.ReplicaID()] = !l.Active
+	}
+	return ids
+}
+
+// KeepCopies makes those datasets read-only that an earlier plan has called copies, whatever has happened to their
+// shares since.
+func (d *Departure) KeepCopies(copies map[string]bool) {
+	for i, l := range d.Datasets {
+		d.Datasets[i].Active = l.Active && !copies[l.ReplicaID()]
 	}
 }
 

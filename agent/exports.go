@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -25,12 +26,16 @@ const (
 	exportGanesha  = "ganesha"
 )
 
+// endpointRecords, in the data directory of the process that runs as root, is endpoint.Config.Records.
+const endpointRecords = "endpoints"
+
 // Exporter serves shares to clients. Run keeps the necessary servers running until its context ends.
 type Exporter interface {
 	replicate.Exporter
 	Run(ctx context.Context) error
 	List(ctx context.Context) ([]export.Export, error)
-	// Renew and Features are documented at endpoint.Host.
+	// Dismiss, Renew and Features are documented at endpoint.Host.
+	Dismiss(ctx context.Context, fsid string) error
 	Renew(ctx context.Context, ends map[string]time.Duration) ([]endpoint.Status, error)
 	Features(ctx context.Context) (map[string]string, error)
 }
@@ -51,7 +56,8 @@ func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) 
 		return nil, err
 	}
 	return endpoint.NewHost(own, endpoint.Config{
-		Dir: endpoint.DirOf(cfg.DataDir), Interfaces: cfg.Interfaces, FenceServers: cfg.Fence.Class == classKernel, Clock: lease.BootTime, Logger: log,
+		Dir: endpoint.DirOf(cfg.DataDir), Records: filepath.Join(cfg.DataDir, endpointRecords), Interfaces: cfg.Interfaces,
+		FenceServers: cfg.Fence.Class == classKernel, Clock: lease.BootTime, Logger: log,
 		Open: func(p endpoint.Place) (endpoint.Server, error) {
 			return openServerAt(p, cfg, serving, log.With("address", p.Address))
 		},
@@ -72,6 +78,7 @@ func openServerAt(p endpoint.Place, cfg Config, serving func(string, bool) bool,
 	case exportKernel:
 		return export.NewNfsd(export.NfsdConfig{
 			Table: table, Dir: p.Dir, Host: host, Namespace: p.Namespace, Threads: cmp.Or(e.Threads, 8), Grace: p.Grace, AnyPort: e.AnyPort, Logger: log,
+			Clients: p.Clients, Awaited: p.Awaited,
 		})
 	case exportGanesha:
 		return export.NewGanesha(export.GaneshaConfig{
@@ -109,6 +116,12 @@ func openServer(cfg Config, serving func(string, bool) bool, log *slog.Logger) (
 		return export.NewGanesha(c)
 	}
 	return nil, fmt.Errorf("this build has no export server %q", e.Server)
+}
+
+// RemoveExports removes all exports of a host whose agent and helper have stopped, so that waiting clients get an
+// error. It requires root.
+func (c Config) RemoveExports(ctx context.Context) error {
+	return errors.Join(export.Retire(ctx, c.rootDir()), os.RemoveAll(filepath.Join(c.rootDir(), endpointRecords)))
 }
 
 // CheckExports returns an error if the kernel's NFS server could not serve the replicas of some pool.

@@ -27,13 +27,14 @@ type workerFactory struct {
 	reports  *reports
 	counters *metrics.Agent
 	offsite  *offsiteHost // nil unless the host is off-site
+	order    exportOrder
 	// These limit how many endpoints are created, and how many replicas are deleted, at once.
 	slots, deletions slots
 }
 
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
 func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
-	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters}
+	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters, order: exportOrder{workers: l.workers}}
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
@@ -64,7 +65,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c := f.common
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
 	c.Cadence, c.Survey, c.Lease = cadence, f.pools.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
-	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
+	c.Exports = leasedExports{c.Exports, f.slots, &f.order, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
 	c.Pace = &offsite.Pace{Dir: f.lease.cfg.PaceDir(), Pool: as.GetPool()}
 	if f.offsite != nil {
@@ -127,6 +128,7 @@ func (f *workerFactory) failed() { f.counters.WorkerRestarts.WithLabelValues("er
 // left implements factory. It drops the replica's lease state, reports and metrics.
 func (f *workerFactory) left(as *tarnv1.Assignment) {
 	f.lease.Forget(as.GetReplicaId())
+	f.order.exported.Delete(as.GetReplicaId())
 	f.reports.forget(as.GetReplicaId())
 	f.counters.Forget(as.GetShareId(), as.GetReplicaId())
 }

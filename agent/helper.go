@@ -81,7 +81,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 			return err
 		}
 		defer storage.Close() //nolint:errcheck // the process ends
-		if serve.Policy.Places, err = place.Open(cfg.placeConfig(storage)); err != nil {
+		if serve.Policy.Places, err = cfg.openRecordOfPlaces(cfg.placeConfig(storage)); err != nil {
 			return err
 		}
 		group.Go(func() error { return exporter.Run(ctx) })

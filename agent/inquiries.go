@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,11 +14,13 @@ import (
 const (
 	// maxOpen limits the inquiries that are queued or whose answer is not yet delivered.
 	maxOpen = 64
-	// answerTimeout bounds how long one answer may take.
-	answerTimeout = 15 * time.Second
+	// answerTimeout bounds how long one answer may take. No caller waits longer.
+	answerTimeout = 5 * time.Minute
+	// answersAtOnce lets the questions about other pools pass one that hangs.
+	answersAtOnce = 4
 )
 
-// inquiries queues the leader's read-only questions about this host, and answers them one at a time.
+// inquiries queues the leader's read-only questions about this host, and answers them.
 // Safe for concurrent use.
 type inquiries struct {
 	answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer
@@ -51,6 +54,10 @@ func (q *inquiries) ask(questions []*tarnv1.Inquiry) {
 
 // run answers queued questions until ctx ends.
 func (q *inquiries) run(ctx context.Context) error {
+	return runAll(ctx, slices.Repeat([]func(context.Context) error{q.work}, answersAtOnce)...)
+}
+
+func (q *inquiries) work(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -76,7 +83,9 @@ func (q *inquiries) next() *tarnv1.Inquiry {
 		return nil
 	}
 	i := q.queue[0]
-	q.queue = q.queue[1:]
+	if q.queue = q.queue[1:]; len(q.queue) > 0 {
+		q.kick.send()
+	}
 	return i
 }
 

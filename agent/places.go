@@ -66,7 +66,7 @@ func openPlaces(cfg Config, storage Storage, workers *workers) (home.Places, err
 		}
 		return dirs
 	}
-	return place.Open(settings)
+	return cfg.openRecordOfPlaces(settings)
 }
 
 // openTargets returns the systemd targets of the host's shares: the helper's, or the agent's own.

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -16,7 +14,7 @@ import (
 )
 
 // Reclaiming continues with the replicas of a pool that was moved to new disks, or imported under another name. It
-// requires root, and that the agent and its helper have stopped. Only root can know that received marks belong to the
+// requires root. Only root can know that received marks belong to the
 // present data: every backup that was made with zfs send -R has them.
 
 // Reclaimed is a dataset that zfs send has made from a replica of this host.
@@ -51,13 +49,14 @@ func PlanReclaim(ctx context.Context, cfg Config, pool, former string) (all []Re
 	return all, err
 }
 
-// Reclaim makes the received marks of the datasets their own, and records the pool's new name.
+// Reclaim makes the received marks of the datasets their own. The agent and the helper learn a pool's new name from
+// their configuration, when they are started again.
 func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaimed) error {
 	planned := map[string]bool{}
 	for _, r := range all {
 		planned[r.Dataset] = true
 	}
-	err := withPool(ctx, pool, func(storage Storage, list []zfs.Dataset) (err error) {
+	return withPool(ctx, pool, func(storage Storage, list []zfs.Dataset) (err error) {
 		for _, d := range slices.Backward(list) { // a group's share comes after its members
 			if planned[d.Name] {
 				err = errors.Join(err, ownMarks(ctx, storage, d.Name))
@@ -73,13 +72,18 @@ func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaim
 		}
 		return err
 	})
-	if err != nil || former == pool {
-		return err
+}
+
+// openRecordOfPlaces opens root's record, and first gives it the new names of renamed pools.
+func (c Config) openRecordOfPlaces(settings place.Config) (*place.Store, error) {
+	for _, p := range c.Pools {
+		if _, reused := c.pool(p.FormerName); p.FormerName != "" && !reused {
+			if err := place.RenamePool(settings.Dir, p.FormerName, p.Name); err != nil {
+				return nil, err
+			}
+		}
 	}
-	if err := os.RemoveAll(filepath.Join(cfg.DataDir, rightsDir)); err != nil { // the saved rights name the former datasets
-		return err
-	}
-	return place.RenamePool(cfg.rootDir(), former, pool)
+	return place.Open(settings)
 }
 
 // ownMarks sets a dataset's received marks locally, tarn:replica last.

@@ -66,14 +66,15 @@ func (s *savedRights) load(deadman *lease.Deadman) (resumed []*tarnv1.Assignment
 	return resumed, nil
 }
 
-// read parses a replica's file. It returns false if the file is damaged, is from another boot, or
-// holds an expired lease.
+// read parses a replica's file. It returns false if the file is damaged, is from another boot or
+// of a pool that has been renamed, or holds an expired lease.
 func (s *savedRights) read(id string) (lease.Right, *tarnv1.Assignment, bool) {
 	saved, as := savedRight{}, &tarnv1.Assignment{}
 	text, err := os.ReadFile(filepath.Join(s.dir, id))
 	whole := err == nil && json.Unmarshal(text, &saved) == nil && proto.Unmarshal(saved.Assignment, as) == nil
 	lasts := saved.Right.Standing || saved.Right.Until > lease.BootTime()
-	return saved.Right, as, whole && lasts && s.machine != "" && saved.Machine == s.machine && as.GetReplicaId() == id
+	_, here := s.workers.cfg.pool(as.GetPool())
+	return saved.Right, as, whole && lasts && here && s.machine != "" && saved.Machine == s.machine && as.GetReplicaId() == id
 }
 
 // run keeps the files of standing rights up to date until ctx ends. It runs separately so that lease

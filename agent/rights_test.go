@@ -18,6 +18,7 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]*tarnv1.Assignment{}}
+		s.workers = &workers{cfg: Config{Pools: []PoolConfig{{Name: "tank"}}}}
 		resumed, err := s.load(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -32,9 +33,14 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 	first, _ := start("one")
 	for id, right := range map[string]lease.Right{"standing": {Standing: true}, "leased": {Until: lease.BootTime() + time.Hour}, "ended": {Until: 1}} {
 		right.ReplicaID, right.Epoch = id, 1
-		if err := first.write(right, &tarnv1.Assignment{ReplicaId: id}); err != nil {
+		if err := first.write(right, &tarnv1.Assignment{ReplicaId: id, Pool: "tank"}); err != nil {
 			t.Fatal(err)
 		}
+	}
+	renamed := lease.Right{Standing: true}
+	renamed.ReplicaID, renamed.Epoch = "renamed", 1
+	if err := first.write(renamed, &tarnv1.Assignment{ReplicaId: "renamed", Pool: "former"}); err != nil {
+		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "torn"), []byte(`{"Machine":"one`), 0o600); err != nil {
 		t.Fatal(err)

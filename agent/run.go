@@ -14,7 +14,7 @@ import (
 )
 
 // retireTimeout limits the unmounting at shutdown. The dead-man fences any dataset that remains.
-const retireTimeout = 10 * time.Second
+const retireTimeout = 2 * time.Minute
 
 // ErrStillMounted means that the agent has stopped without unmounting all its active replicas.
 var ErrStillMounted = errors.New("unmount before the end")
@@ -23,8 +23,8 @@ var ErrStillMounted = errors.New("unmount before the end")
 // immediately. Shares then stay served until their leases end.
 var ErrRestart = errors.New("the agent is started again")
 
-// Run runs the agent until ctx ends. It then stops the workers, unmounts the writable replicas without
-// demoting them (only the control plane decides that), and closes the storage. It returns nil after a
+// Run runs the agent until ctx ends. It then unmounts the writable replicas without demoting them (only the
+// control plane decides that), lets their copies catch up, and closes the storage. It returns nil after a
 // clean shutdown. If a clone supersedes this machine, Run stops all work at once and only reports that
 // state until ctx ends.
 func (a *Agent) Run(ctx context.Context) error {
@@ -121,10 +121,13 @@ func (a *Agent) begin(ctx context.Context) error {
 
 // work registers the host, and then runs the workers and the agent's main loops until ctx ends.
 func (a *Agent) work(ctx context.Context) error {
+	ctx, stop := a.untilCopied(ctx)
+	defer stop()
 	group, ctx := errgroup.WithContext(ctx)
 	a.workers.begin(ctx)
 	group.Go(func() error {
-		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.trees.run, a.offsite.run)
+		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.dismissClients,
+			a.trees.run, a.offsite.run)
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx, a.cfg.Lease.Renew); err != nil {
@@ -160,7 +163,7 @@ func (a *Agent) retire() error {
 	err := a.pools.orphans.Quiesce(ctx, staying, a.pools.Present()...)
 	a.lease.count("retire", err)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrStillMounted, err)
+		return fmt.Errorf("%w: %v", ErrStillMounted, err) // the class of its cause must not choose the exit status
 	}
 	for _, as := range a.workers.assignments() {
 		a.lease.markSettled(as)

@@ -103,8 +103,9 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if since := arrival(group); since.GetEpoch() > 1 {
 		in.Predates = t.createdBefore(ctx, since.GetAt().GetSeconds())
 	}
-	var excluded []zfs.Dataset
+	excluded, volumes := []zfs.Dataset{}, map[string]bool{}
 	in.Excluded, in.HasFiles = func(d zfs.Dataset) { excluded = append(excluded, d) }, t.hasFiles(ctx, in.Base)
+	in.Unspared = func(name string) { volumes[name] = true }
 	survey, unseen, err := t.survey(ctx, in)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
 		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch(), group.GetPreparingOpId())
@@ -116,8 +117,9 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	t.follow(in, survey, unseen)
 	survey.OpId = report.GetDemoteAck().GetOpId()
 	t.addProperties(ctx, in.Root, survey)
+	err = t.spare(ctx, group, excluded, volumes) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
-	return t.deferMounts(ctx, group, excluded)
+	return errors.Join(err, t.deferMounts(ctx, group, excluded))
 }
 
 // arrival returns the entry of the lineage since which a replica has been the owner.
@@ -229,8 +231,9 @@ func (t *trees) volumes(ctx context.Context, in tree.Input) (all []tree.Volume, 
 	}
 	names, err := host.Volumes(ctx, in.Root)
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, in.Base+"/") }) {
-		props, failed := host.Get(ctx, name, naming.Exclude)
-		all, err = append(all, tree.Volume{Name: name, Exclude: props[naming.Exclude].Value}), errors.Join(err, unlessMissing(failed))
+		props, failed := host.Get(ctx, name, naming.Exclude, zfs.PropSpared)
+		volume := tree.Volume{Name: name, Exclude: props[naming.Exclude].Value, Spared: props[zfs.PropSpared].Source == zfs.SourceLocal}
+		all, err = append(all, volume), errors.Join(err, unlessMissing(failed))
 	}
 	return all, err
 }

@@ -141,7 +141,7 @@ func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l 
 	})
 }
 
-// stopping returns exports, extended so that Remove also stops the brick at a mountpoint. An earlier
+// stopping returns exports, extended so that Remove and Suspend also stop the brick at a mountpoint. An earlier
 // agent may have left it running in the helper.
 func (m *mirrors) stopping(exports replicate.Exporter) replicate.Exporter {
 	if m.engine == nil {
@@ -158,6 +158,11 @@ type stoppingExports struct {
 // Remove implements replicate.Exporter.
 func (e stoppingExports) Remove(ctx context.Context, mountpoint string) error {
 	return errors.Join(e.Exporter.Remove(ctx, mountpoint), e.engine.Remove(ctx, mountpoint))
+}
+
+// Suspend implements replicate.Exporter.
+func (e stoppingExports) Suspend(ctx context.Context, mountpoint string) error {
+	return errors.Join(e.Exporter.Suspend(ctx, mountpoint), e.engine.Remove(ctx, mountpoint))
 }
 
 // targetAddress is the lease.Target.Engine of a writable share's replica. Its lease covers only the

@@ -77,7 +77,7 @@ var arrows = map[string][]string{
 	"agent/catalog":               {"agent/naming", "zfs"},
 	"agent/properties":            {"zfs"},
 	"agent/naming":                {"zfs"},
-	"agent/replicate":             {"agent/cadence", "agent/catalog", "agent/home", "agent/naming", "agent/place", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
+	"agent/replicate":             {"agent/cadence", "agent/catalog", "agent/home", "agent/keys", "agent/naming", "agent/place", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
 	"agent/retention":             {"agent/catalog", "agent/naming", "zfs", "proto/tarn/v1"},
 	"agent/stream":                {"agent/naming", "zfs", "proto/tarn/v1"},
 	"metrics":                     {},

@@ -207,6 +207,9 @@ func (r *runner) explain(ctx context.Context, inv invocation, began time.Time, e
 }
 
 func (r *runner) hungError(inv invocation, began time.Time) error {
+	if time.Since(began) < time.Second && r.deadline > time.Second { // the commands before it have used the caller's time up
+		return &Error{Op: inv.op, Object: inv.object, Class: ErrHung, Text: "the time was over before " + inv.line() + " could finish", Next: "repeat it when the host is less busy"}
+	}
 	return &Error{
 		Op: inv.op, Object: inv.object, Class: ErrHung,
 		Text: fmt.Sprintf("%s gave no answer in %v and was killed", inv.line(), time.Since(began).Round(time.Second)),

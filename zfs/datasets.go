@@ -236,7 +236,7 @@ func (h *Host) propertyLists() []string {
 		named = append(named, "receive_resume_token")
 	}
 	if h.build.raw {
-		named = append(named, "encryption", "encryptionroot", "keystatus", "prevsnap")
+		named = append(named, "encryption", "encryptionroot", "keystatus", PropKeyLocation, PropKeyFormat, "prevsnap")
 	}
 	switch {
 	case h.user != nil:

@@ -6,14 +6,18 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 )
 
 // encryptionSince is the first version that can send raw streams back to their origin without damaging
 // it (OpenZFS commit 63a26454ba).
 const encryptionSince = 202
 
-// LoadKey loads the key of an encrypted dataset. ZFS reads it directly from file, an absolute path to
-// 32 bytes, so the key never passes through this process. If a key is already loaded, LoadKey succeeds
+// OwnKeyLocation, in place of a key file, stands for the dataset's keylocation. That must not be prompt.
+const OwnKeyLocation = ""
+
+// LoadKey loads the key of an encrypted dataset. ZFS reads it directly from file, an absolute path or
+// OwnKeyLocation, so the key never passes through this process. If a key is already loaded, LoadKey succeeds
 // regardless of the file. It returns ErrKey if the file is missing, is not a key, or holds the wrong
 // key.
 func (h *Host) LoadKey(ctx context.Context, name, file string) (err error) {
@@ -31,21 +35,52 @@ func (h *Host) loadKey(ctx context.Context, name, file string, flags ...string) 
 	if err := h.allow(ctx, "load-key", name); err != nil {
 		return err
 	}
-	if !filepath.IsAbs(file) || strings.ContainsAny(file, "\x00\n") {
+	if file != OwnKeyLocation && !filepath.IsAbs(file) || strings.ContainsAny(file, "\x00\n") {
 		return &Error{Op: "load-key", Object: name, Class: ErrInvalid, Text: "the key file's path is not absolute"}
 	}
 	if !h.build.raw {
 		return &Error{Op: "load-key", Object: name, Class: ErrUnsupported, Text: "this version has no encryption"}
 	}
-	_, err := h.run(ctx, "load-key", name, slices.Concat([]string{"load-key", "-L", "file://" + file}, flags, []string{name})...)
+	if file != OwnKeyLocation {
+		flags = append([]string{"-L", "file://" + file}, flags...)
+	}
+	_, err := h.run(ctx, "load-key", name, slices.Concat([]string{"load-key"}, flags, []string{name})...)
 	var e *Error
 	switch {
 	case !errors.As(err, &e) || strings.Contains(e.Text, "Key already loaded"):
 		return nil
+	case file == OwnKeyLocation && errors.Is(e, ErrKey):
+		e.Next = "look at the file that `zfs get keylocation " + name + "` names, or run `zfs load-key -L prompt " + name + "`"
 	case strings.Contains(e.Text, "Incorrect key"):
 		e.Next = "put the key of " + name + " into " + file + ": copy it from a host that has it"
 	case errors.Is(e, ErrKey):
-		e.Next = "look at " + file + ": it has to be the 32 bytes of the key"
+		e.Next = "look at " + file + ": it has to be the 32 bytes of the key, or the passphrase"
 	}
 	return e
+}
+
+// UnloadKey unloads the key of an encryption root, whose datasets must not be mounted. It succeeds if no key is loaded.
+func (h *Host) UnloadKey(ctx context.Context, name string) (err error) {
+	defer h.cfg.Meter.Time(&ctx, "unload_key", &err)()
+	if err := h.allow(ctx, "unload-key", name); err != nil {
+		return err
+	}
+	_, err = h.run(ctx, "unload-key", name, "unload-key", name)
+	if e, ok := errors.AsType[*Error](err); ok && strings.Contains(e.Text, "Key already unloaded") {
+		return nil
+	}
+	return err
+}
+
+// KeyIsUnread reports whether a key was refused before ZFS could compare it, as with a file that is missing.
+func KeyIsUnread(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && errors.Is(e, ErrKey) && !strings.Contains(e.Text, "Incorrect key")
+}
+
+// RefusesKey reports whether the error of a mount is the one for an outdated key. A key stays loaded when a stream brings
+// the result of zfs change-key, and ZFS then refuses to mount with EACCES until it has been unloaded.
+func RefusesKey(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && strings.Contains(strings.ToLower(e.Text), syscall.EACCES.Error())
 }

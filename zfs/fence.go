@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,24 +35,57 @@ func Fence(ctx context.Context, dataset string) error {
 	if err := ValidateDataset(dataset); err != nil {
 		return &Error{Op: "fence", Object: dataset, Class: ErrInvalid, Text: err.Error()}
 	}
-	var below error
-	for _, m := range Mounts() { // they inherit readonly
-		if strings.HasPrefix(m.Dataset, dataset+"/") {
-			inUse, err := detachInTime(ctx, m.Dataset)
-			if below = errors.Join(below, err); inUse != "" && !KernelModule() {
-				below = errors.Join(below, fenceMark(ctx, m.Dataset, propDetached+"="+inUse))
-			}
-		}
-	}
+	inside, outside := mountsBelow(dataset)
+	below := detachAll(ctx, inside)
 	inUse, err := detachInTime(ctx, dataset)
-	err = errors.Join(below, err)
-	assignment := "readonly=on"
-	if !KernelModule() {
-		if assignment = propDetached + "=" + inUse; inUse == "" {
-			return err
+	if KernelModule() {
+		err = errors.Join(err, fenceMark(ctx, dataset, "readonly=on"))
+	} else if inUse != "" {
+		err = errors.Join(err, fenceMark(ctx, dataset, propDetached+"="+inUse))
+	}
+	return errors.Join(below, err, detachAll(ctx, withoutSpared(ctx, outside)))
+}
+
+// PropSpared is a user property. Fence leaves the datasets that have or inherit it mounted, unless they are mounted
+// inside the fenced one.
+const PropSpared = "tarn:spared"
+
+// mountsBelow returns the mounted datasets below a dataset, by whether they are mounted inside it.
+func mountsBelow(dataset string) (inside, outside []string) {
+	tops := MountedAt(dataset)
+	for _, m := range Mounts() {
+		switch {
+		case !strings.HasPrefix(m.Dataset, dataset+"/"):
+		case slices.ContainsFunc(tops, func(top string) bool { return strings.HasPrefix(m.Dir, top+"/") }):
+			inside = append(inside, m.Dataset)
+		default:
+			outside = append(outside, m.Dataset)
 		}
 	}
-	return errors.Join(err, fenceMark(ctx, dataset, assignment))
+	return inside, outside
+}
+
+// withoutSpared returns the datasets that are not known to have PropSpared.
+func withoutSpared(ctx context.Context, datasets []string) []string {
+	path, err := findTool("", "zfs")
+	if err != nil || len(datasets) == 0 {
+		return datasets
+	}
+	r, args := runner{zfs: path, deadline: fenceDeadline}, []string{"get", "-H", "-s", "local,inherited", "-o", "name", PropSpared}
+	out, _ := r.output(ctx, invocation{op: "get", object: datasets[0], args: append(args, datasets...)}) // without an answer all are fenced
+	spared := strings.Split(string(out), "\n")
+	return slices.DeleteFunc(datasets, func(name string) bool { return slices.Contains(spared, name) })
+}
+
+// detachAll detaches the mounts of datasets that inherit readonly from a fenced one.
+func detachAll(ctx context.Context, datasets []string) (err error) {
+	for _, name := range datasets {
+		inUse, failed := detachInTime(ctx, name)
+		if err = errors.Join(err, failed); inUse != "" && !KernelModule() {
+			err = errors.Join(err, fenceMark(ctx, name, propDetached+"="+inUse))
+		}
+	}
+	return err
 }
 
 // detachInTime calls detach with a timeout. On a suspended pool the unmount call blocks although the

@@ -204,6 +204,10 @@ func (d *Dataset) fill(r record) (err error) {
 		d.Encrypted = r.value != "off" && r.value != "-"
 	case "encryptionroot":
 		d.EncryptionRoot = strings.TrimPrefix(r.value, "-")
+	case PropKeyLocation:
+		d.KeyLocation = unlessNone(r.value)
+	case PropKeyFormat:
+		d.KeyFormat = unlessNone(r.value)
 	case "keystatus":
 		d.KeyLoaded = r.value == "available"
 	case "receive_resume_token":
@@ -214,6 +218,13 @@ func (d *Dataset) fill(r record) (err error) {
 		}
 	}
 	return err
+}
+
+func unlessNone(value string) string {
+	if value == "none" || value == "-" {
+		return ""
+	}
+	return value
 }
 
 // datasetsOf builds one Dataset per name from records, in order of appearance. It skips names that are

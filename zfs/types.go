@@ -87,6 +87,8 @@ type Dataset struct {
 	// Encrypted datasets are sent raw, and can be mounted only if KeyLoaded is true.
 	Encrypted bool
 	KeyLoaded bool
+	// KeyLocation and KeyFormat are those properties, or "" for none. Only an encryption root has a KeyLocation.
+	KeyLocation, KeyFormat string
 	// EncryptionRoot is the dataset that owns the key: this one or an ancestor. It is "" if the
 	// dataset is not encrypted.
 	EncryptionRoot string

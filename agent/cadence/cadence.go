@@ -235,6 +235,19 @@ func (c *Cadence) TakeNow() {
 	c.poke()
 }
 
+// TakeLast runs a round for all replicas after their writes have ended, and returns when their heads are on the board.
+func (c *Cadence) TakeLast(ctx context.Context) error {
+	c.batch.Lock()
+	defer c.batch.Unlock()
+	c.mu.Lock()
+	for _, e := range c.all {
+		e.due, e.seen.Mounted = time.Time{}, false // tarn has unmounted it, and not its user
+	}
+	c.mu.Unlock()
+	c.quiet = true
+	return c.round(ctx)
+}
+
 func (c *Cadence) poke() {
 	select {
 	case c.wake <- struct{}{}:

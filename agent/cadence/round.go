@@ -27,6 +27,11 @@ const listShare = 20
 func (c *Cadence) tick(ctx context.Context) error {
 	c.batch.Lock()
 	defer c.batch.Unlock()
+	return c.round(ctx)
+}
+
+// round is tick for a caller that holds c.batch.
+func (c *Cadence) round(ctx context.Context) error {
 	due := c.dueEntries(time.Now())
 	if len(due) == 0 {
 		return nil

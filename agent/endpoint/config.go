@@ -5,8 +5,8 @@
 // with its first export and removed with its last. A service address is added after its export, is
 // removed before it, and expires with the lease.
 //
-// All state is below /run: a host that boots has no endpoint. docs/internals/design/0009-endpoints.md has
-// the reasons.
+// The state of endpoints is below /run, so a host that boots has none. Only the records with which clients wait
+// and reclaim their locks outlast a boot. docs/internals/design/0009-endpoints.md has the reasons.
 package endpoint
 
 import (
@@ -36,6 +36,12 @@ type Server interface {
 	Run(ctx context.Context) error
 }
 
+// suspender is a Server whose clients can wait for an export; see export.Kernel.
+type suspender interface {
+	Suspend(ctx context.Context, mountpoint string) error
+	Dismiss(ctx context.Context, fsid string) error
+}
+
 // Interface is a network interface on which the host may make endpoints: [[interface]] in
 // agent.toml.
 type Interface struct {
@@ -54,12 +60,17 @@ type Place struct {
 	Namespace netns.Namespace
 	Address   netip.Addr
 	Grace     time.Duration
+	// Clients and Awaited are those of export.NfsdConfig.
+	Clients string
+	Awaited func() []string
 }
 
 // Config configures a Host.
 type Config struct {
 	// Dir holds the endpoints' state; see DirOf.
-	Dir        string
+	Dir string
+	// Records is a directory that outlasts a boot, for the exports and clients of the endpoints. Optional.
+	Records    string
 	Interfaces []Interface
 	// Open makes the server of an endpoint.
 	Open func(Place) (Server, error)

@@ -43,9 +43,10 @@ func (s state) hasInner() bool {
 }
 
 type endpoint struct {
-	config *Config
-	dir    string
-	taken  chan []string // tells watch to announce the address and to reset these clients' connections
+	config  *Config
+	awaited *awaited
+	dir     string
+	taken   chan []string // tells watch to announce the address and to reset these clients' connections
 
 	// These are read without mu.
 	known   atomic.Pointer[state]

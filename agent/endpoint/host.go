@@ -16,6 +16,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/netns"
+	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -24,6 +25,7 @@ import (
 type Host struct {
 	Server    // the host's main server
 	config    Config
+	awaited   *awaited
 	supported func() (plain, vlan error)
 
 	mu        sync.Mutex
@@ -33,7 +35,11 @@ type Host struct {
 
 // NewHost returns a Host with the endpoints that an earlier process has left. It starts nothing.
 func NewHost(own Server, config Config) (*Host, error) {
-	h := &Host{Server: own, config: config, supported: sync.OnceValues(netns.Supported), endpoints: map[string]*endpoint{}}
+	records, err := openAwaited(config.Records)
+	if err != nil {
+		return nil, err
+	}
+	h := &Host{Server: own, config: config, awaited: records, supported: sync.OnceValues(netns.Supported), endpoints: map[string]*endpoint{}}
 	files, _ := filepath.Glob(filepath.Join(config.Dir, "*", "*", stateFile)) // the pattern is valid
 	for _, file := range files {
 		if err := h.at(filepath.Dir(file)).load(); err != nil {
@@ -71,7 +77,7 @@ func (h *Host) at(dir string) *endpoint {
 		return nil
 	}
 	if e := h.endpoints[dir]; e == nil || e.closed.Load() {
-		h.endpoints[dir] = &endpoint{config: &h.config, dir: dir, taken: make(chan []string, 1)}
+		h.endpoints[dir] = &endpoint{config: &h.config, awaited: h.awaited, dir: dir, taken: make(chan []string, 1)}
 	}
 	return h.endpoints[dir]
 }
@@ -88,7 +94,10 @@ func (h *Host) all() []*endpoint {
 // of the returned locations.
 func (h *Host) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) (all []*tarnv1.ReportedExport, refused []*tarnv1.RuleError, err error) {
 	service, server := want.GetService(), want.GetShareServer()
-	if err := h.leave(ctx, mountpoint, service, server); err != nil {
+	outdated := func(id string, e export.Export) bool {
+		return e.Mountpoint == mountpoint && (e.FSID != want.GetFsid() || id != service.GetId() && id != server.GetId())
+	}
+	if err := cmp.Or(h.leave(ctx, mountpoint, service, server), h.awaited.drop(outdated)); err != nil {
 		return nil, nil, err
 	}
 	if server == nil {
@@ -127,6 +136,11 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 	if e == nil {
 		return nil, nil, errClosed
 	}
+	table, _ := mounts.Current() // the server reports a share that is not mounted
+	mount, _ := table.At(mountpoint)
+	if err := h.awaited.add(at.GetId(), export.Export{Mountpoint: mountpoint, FSID: want.GetFsid(), Source: mount.Source}); err != nil {
+		return nil, nil, err
+	}
 	m := member{Replica: cmp.Or(want.GetService().GetId(), path.Base(at.GetPath())), Path: at.GetPath(), End: time.Duration(want.GetLeaseEnd()), Inner: want.GetMember()}
 	server, err := e.join(ctx, attachment, at.GetLockGrace().AsDuration(), mountpoint, m)
 	if err != nil {
@@ -142,15 +156,51 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 // Remove removes a mountpoint's service address, and then its exports.
 func (h *Host) Remove(ctx context.Context, mountpoint string) error {
 	err := h.leave(ctx, mountpoint)
+	return cmp.Or(h.Server.Remove(ctx, mountpoint), err, h.awaited.drop(func(_ string, e export.Export) bool { return e.Mountpoint == mountpoint }))
+}
+
+// Suspend is like Remove, for a share that this host is expected to serve again. The clients of the kernel's NFS
+// server wait for it, also across a boot, until the next Apply, Remove or Dismiss.
+func (h *Host) Suspend(ctx context.Context, mountpoint string) error {
+	err := h.leave(ctx, mountpoint)
+	if own, ok := h.Server.(suspender); ok {
+		return cmp.Or(own.Suspend(ctx, mountpoint), err)
+	}
 	return cmp.Or(h.Server.Remove(ctx, mountpoint), err)
 }
 
-// List returns the exports of the host's own server, and then the members of the endpoints.
-func (h *Host) List(ctx context.Context) ([]export.Export, error) {
-	all, err := h.Server.List(ctx)
+// Dismiss removes the exports with an fsid that are not in force, so that their waiting clients get an error.
+func (h *Host) Dismiss(ctx context.Context, fsid string) error {
+	members := h.members()
+	err := h.awaited.drop(func(_ string, e export.Export) bool { return e.FSID == fsid && members[e.Mountpoint] == "" })
+	if own, ok := h.Server.(suspender); ok {
+		return cmp.Or(own.Dismiss(ctx, fsid), err)
+	}
+	return err
+}
+
+// members returns the replica of each mountpoint that an endpoint serves.
+func (h *Host) members() map[string]string {
+	all := map[string]string{}
 	for _, e := range h.all() {
 		for mountpoint, m := range e.state().Members {
-			all = append(all, export.Export{Mountpoint: mountpoint, Replica: m.Replica})
+			all[mountpoint] = m.Replica
+		}
+	}
+	return all
+}
+
+// List returns the exports of the host's own server, then the members of the endpoints, and then the exports for
+// which clients of endpoints wait.
+func (h *Host) List(ctx context.Context) ([]export.Export, error) {
+	all, err := h.Server.List(ctx)
+	members := h.members()
+	for mountpoint, replica := range members {
+		all = append(all, export.Export{Mountpoint: mountpoint, Replica: replica})
+	}
+	for _, e := range h.awaited.list() {
+		if e.Waits = members[e.Mountpoint] == ""; e.Waits {
+			all = append(all, e)
 		}
 	}
 	return all, err

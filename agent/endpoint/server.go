@@ -2,6 +2,7 @@ package endpoint
 
 import (
 	"context"
+	"path/filepath"
 	"sync"
 
 	"tarn/agent/export"
@@ -22,11 +23,14 @@ func (e *endpoint) start(ctx context.Context) error {
 		return nil
 	}
 	e.server.stop()
-	s := e.state()
+	s, id := e.state(), filepath.Base(e.dir)
 	if err := s.Namespace.Make(); err != nil {
 		return err
 	}
-	server, err := e.config.Open(Place{Dir: e.dir, Namespace: s.Namespace, Address: s.Address.Addr(), Grace: s.Grace})
+	server, err := e.config.Open(Place{
+		Dir: e.dir, Namespace: s.Namespace, Address: s.Address.Addr(), Grace: s.Grace,
+		Clients: e.awaited.dirOf(id), Awaited: func() []string { return e.awaited.fsids(id) },
+	})
 	if err != nil {
 		return err
 	}

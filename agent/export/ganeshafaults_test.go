@@ -153,8 +153,8 @@ func TestGaneshaRemovesTogetherAndBlamesOne(t *testing.T) {
 	until(t, 2*time.Minute, func() error { return g.runner.answers(t.Context()) })
 	mustApply(t, g, a, exportsOf(shareFSID, rule("w", "127.0.0.5", rw)), false)
 	mustApply(t, g, b, exportsOf("0198f0aa-1111-7222-8333-444455557777", rule("w", "127.0.0.5", rw)), false)
-	g.removals.add(b)
-	wrong := g.removals.add("no/mountpoint")
+	g.removals.add(b, false)
+	wrong := g.removals.add("no/mountpoint", false)
 	mustRemove(t, g, a)
 	if <-wrong.done == nil {
 		t.Error("a relative path was taken as a mountpoint")

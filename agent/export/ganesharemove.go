@@ -14,7 +14,7 @@ import (
 // if there is no export. Concurrent removals are batched, because each one lists all exports and all
 // open files of the server.
 func (g *Ganesha) Remove(ctx context.Context, mountpoint string) error {
-	r := g.removals.add(mountpoint)
+	r := g.removals.add(mountpoint, false)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	batch, mountpoints := g.removals.take()

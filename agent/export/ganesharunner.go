@@ -42,7 +42,7 @@ type ganeshaRunner struct {
 
 const (
 	// ganeshaStart bounds the time from start to the first answer.
-	ganeshaStart = 20 * time.Second
+	ganeshaStart = time.Minute
 	// ganeshaStop is how long to wait for a process to exit after a signal.
 	ganeshaStop = 5 * time.Second
 	// ganeshaPoll is the interval between checks that the processes are alive.

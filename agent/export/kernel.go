@@ -30,6 +30,9 @@ type KernelConfig struct {
 	Host string
 	// Dir holds a file per export, which the server reads at boot. Default /etc/exports.d.
 	Dir string
+	// Permits holds a link for each export that is in force. It must be empty after a boot. Default
+	// /run/tarn-exports.
+	Permits string
 	// Command is exportfs and its first arguments. Default exportfs.
 	Command []string
 	// Etab is the file in which exportfs keeps the active exports. Default /var/lib/nfs/etab.
@@ -46,6 +49,7 @@ type KernelConfig struct {
 
 func (c KernelConfig) defaults() KernelConfig {
 	c.Dir = cmp.Or(c.Dir, "/etc/exports.d")
+	c.Permits = cmp.Or(c.Permits, "/run/tarn-exports")
 	c.Etab = cmp.Or(c.Etab, "/var/lib/nfs/etab")
 	c.Proc = cmp.Or(c.Proc, "/proc/fs/nfsd")
 	c.Caches = cmp.Or(c.Caches, "/proc/thread-self/net/rpc")
@@ -56,8 +60,8 @@ func (c KernelConfig) defaults() KernelConfig {
 }
 
 // commandTimeout is the timeout of one run of exportfs, which may wait for a lock that another run
-// holds.
-const commandTimeout = 10 * time.Second
+// holds. A fence sets a shorter one.
+const commandTimeout = 2 * time.Minute
 
 // commandGrace is how long a killed exportfs may take to exit.
 const commandGrace = time.Second
@@ -70,6 +74,7 @@ type Kernel struct {
 
 	mu    sync.Mutex
 	table *table
+	ended map[string]bool // the fsids, in hex, of the exports that this process has removed
 
 	removals removals // waiting for mu
 }
@@ -84,7 +89,7 @@ func NewKernel(config KernelConfig) (*Kernel, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Kernel{config: config, table: table}, nil
+	return &Kernel{config: config, table: table, ended: map[string]bool{}}, nil
 }
 
 // Apply enforces the complete rule set of a mountpoint, and returns the export location once etab
@@ -114,10 +119,12 @@ func (k *Kernel) apply(ctx context.Context, export Export) error {
 	if err := errors.Join(k.displace(ctx, export), k.table.checkConflict(export)); err != nil {
 		return err
 	}
-	entries, err := kernelEntries(export, k.config.AnyPort)
+	entries, err := k.entries(export)
 	if err != nil {
 		return err
 	}
+	k.noteEnd(export.Mountpoint) // the fsid may be another one now
+	defer k.answerOpenQuestions()
 	// Record the export first, so that the dead-man knows every export that is in force.
 	if err := k.table.put(export); err != nil {
 		return err
@@ -125,7 +132,24 @@ func (k *Kernel) apply(ctx context.Context, export Export) error {
 	if len(k.table.rows) == maxBrowsable+1 {
 		err = k.withdrawSnapshots(ctx)
 	}
-	return errors.Join(err, k.offer(ctx, export, entries))
+	return errors.Join(err, k.offerAndPermit(ctx, export, entries))
+}
+
+// offerAndPermit gives a waiting export its permit only when the new rules are in force. An export that was served
+// without a permit gets that first, so that its clients notice nothing.
+func (k *Kernel) offerAndPermit(ctx context.Context, export Export, entries []kernelEntry) error {
+	table, err := k.etab()
+	if err == nil && (len(table.at(export.Mountpoint)) == 0 || !k.needsPermit(table, export.Mountpoint)) {
+		err = k.permit(export)
+	}
+	if err = cmp.Or(err, k.offer(ctx, export, entries)); err != nil {
+		return err
+	}
+	return k.permit(export)
+}
+
+func (k *Kernel) entries(export Export) ([]kernelEntry, error) {
+	return kernelEntries(export, k.config.AnyPort, k.permitOption(export.Mountpoint))
 }
 
 // displace removes the export of the same share at an earlier mountpoint where nothing is mounted any
@@ -150,7 +174,11 @@ func (k *Kernel) displace(ctx context.Context, export Export) error {
 func (k *Kernel) List(context.Context) ([]Export, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.table.list(), nil
+	all := k.table.list()
+	for i, e := range all {
+		all[i].Waits = !k.permitted(e.Mountpoint)
+	}
+	return all, nil
 }
 
 // enforce runs exportfs until etab has exactly the given entries for mountpoint, and verifies that.
@@ -235,10 +263,15 @@ func (k *Kernel) etab() (etab, error) {
 	return all, nil
 }
 
-// file returns the path of an export's file. The name is a hash, so it contains no caller's text.
+// file returns the path of an export's file.
 func (k *Kernel) file(mountpoint string) string {
+	return filepath.Join(k.config.Dir, "tarn-"+nameOf(mountpoint)+".exports")
+}
+
+// nameOf returns the name for the files of an export. It is a hash, so it contains no caller's text.
+func nameOf(mountpoint string) string {
 	sum := sha256.Sum256([]byte(mountpoint))
-	return filepath.Join(k.config.Dir, "tarn-"+hex.EncodeToString(sum[:8])+".exports")
+	return hex.EncodeToString(sum[:8])
 }
 
 func (k *Kernel) writeFile(mountpoint string, entries, snapshots []kernelEntry) error {

@@ -94,7 +94,7 @@ func newFakeServer(t *testing.T) fakeServer {
 	}
 	k, err := NewKernel(KernelConfig{
 		Table: filepath.Join(dir, "table.json"), Host: "192.0.2.1", Dir: filepath.Join(dir, "exports.d"),
-		Command: []string{self}, Etab: etab, Proc: proc, Caches: filepath.Join(dir, "caches"),
+		Command: []string{self}, Etab: etab, Proc: proc, Caches: filepath.Join(dir, "caches"), Permits: filepath.Join(dir, "permits"),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -122,8 +122,8 @@ func TestKernelTellsExportfsWhatChanged(t *testing.T) {
 	}
 	mustApply(t, k, aMount, exportsOf(shareFSID, rule("1", "10.0.0.1", rw), rule("2", "10.1.0.0/16", ro), rule("3", "2001:db8::/32", rw)), false)
 	have := k.read(t)
-	for _, want := range []string{foreign, aMount + "\t10.0.0.1(fsid=" + shareFSID + ",sync,no_subtree_check,mountpoint,rw,secure,root_squash,no_all_squash,sec=sys)\n",
-		aMount + "\t10.1.0.0/16(fsid=" + shareFSID + ",sync,no_subtree_check,mountpoint,ro,secure,", aMount + "\t2001:db8::/32("} {
+	for _, want := range []string{foreign, aMount + "\t10.0.0.1(fsid=" + shareFSID + ",sync,no_subtree_check," + k.permitOption(aMount) + ",rw,secure,root_squash,no_all_squash,sec=sys)\n",
+		aMount + "\t10.1.0.0/16(fsid=" + shareFSID + ",sync,no_subtree_check," + k.permitOption(aMount) + ",ro,secure,", aMount + "\t2001:db8::/32("} {
 		if !strings.Contains(have, want) {
 			t.Errorf("etab is\n%swant %q in it", have, want)
 		}
@@ -136,8 +136,8 @@ func TestKernelTellsExportfsWhatChanged(t *testing.T) {
 		t.Errorf("file is %q, %v", file, err)
 	}
 	mustApply(t, k, aMount, &tarnv1.Exports{Fsid: shareFSID, Squash: tarnv1.Squash_SQUASH_ALL, Rules: []*tarnv1.ExportRule{rule("1", "10.0.0.1", rw)}}, true)
-	if have = k.read(t); have != aMount+"\t10.0.0.1(fsid="+shareFSID+",sync,no_subtree_check,mountpoint,ro,secure,root_squash,all_squash,sec=sys)\n"+foreign &&
-		have != foreign+aMount+"\t10.0.0.1(fsid="+shareFSID+",sync,no_subtree_check,mountpoint,ro,secure,root_squash,all_squash,sec=sys)\n" {
+	if have = k.read(t); have != aMount+"\t10.0.0.1(fsid="+shareFSID+",sync,no_subtree_check,"+k.permitOption(aMount)+",ro,secure,root_squash,all_squash,sec=sys)\n"+foreign &&
+		have != foreign+aMount+"\t10.0.0.1(fsid="+shareFSID+",sync,no_subtree_check,"+k.permitOption(aMount)+",ro,secure,root_squash,all_squash,sec=sys)\n" {
 		t.Errorf("etab is\n%s", have)
 	}
 	mustRemove(t, k, aMount)

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,12 +20,21 @@ import (
 // it can be unmounted. It is not an error if there is no export. Concurrent removals are batched,
 // because each flush of the kernel's caches delays the next; see settle.
 func (k *Kernel) Remove(ctx context.Context, mountpoint string) error {
-	puts, err := k.remove(ctx, mountpoint)
+	return k.end(ctx, mountpoint, false)
+}
+
+// Suspend is like Remove, but the clients wait until the next Apply, Remove or Dismiss.
+func (k *Kernel) Suspend(ctx context.Context, mountpoint string) error {
+	return k.end(ctx, mountpoint, true)
+}
+
+func (k *Kernel) end(ctx context.Context, mountpoint string, suspend bool) error {
+	puts, err := k.remove(ctx, mountpoint, suspend)
 	if err == nil {
 		// unlock can block in the file system forever, so it runs without k.mu.
 		err = k.unlock(mountpoint)
 	}
-	if err == nil {
+	if err == nil && !suspend {
 		err = k.forget(mountpoint, puts)
 	}
 	if err != nil {
@@ -36,8 +45,8 @@ func (k *Kernel) Remove(ctx context.Context, mountpoint string) error {
 	return nil
 }
 
-func (k *Kernel) remove(ctx context.Context, mountpoint string) (puts uint64, err error) {
-	r := k.removals.add(mountpoint)
+func (k *Kernel) remove(ctx context.Context, mountpoint string, suspend bool) (puts uint64, err error) {
+	r := k.removals.add(mountpoint, suspend)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.removeAll(ctx)
@@ -46,8 +55,17 @@ func (k *Kernel) remove(ctx context.Context, mountpoint string) (puts uint64, er
 }
 
 func (k *Kernel) removeAll(ctx context.Context) {
-	batch, mountpoints := k.removals.take()
-	failed := k.withdraw(ctx, mountpoints...)
+	batch, _ := k.removals.take()
+	var suspended, withdrawn []string
+	for _, r := range batch {
+		if r.suspend {
+			suspended = append(suspended, r.mountpoint)
+		} else {
+			withdrawn = append(withdrawn, r.mountpoint)
+		}
+	}
+	failed := k.suspend(ctx, suspended...)
+	maps.Copy(failed, k.withdraw(ctx, withdrawn...))
 	for _, r := range batch {
 		r.puts = k.table.puts[r.mountpoint]
 		r.done <- failed[r.mountpoint]
@@ -58,6 +76,8 @@ func (k *Kernel) removeAll(ctx context.Context) {
 func (k *Kernel) forget(mountpoint string, puts uint64) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	defer k.answerOpenQuestions()
+	k.noteEnd(mountpoint)
 	return k.table.removeSince(mountpoint, puts)
 }
 
@@ -123,10 +143,7 @@ func (k *Kernel) dropFile(mountpoint string) error {
 	if err := checkMountpoint(mountpoint); err != nil {
 		return err
 	}
-	if err := os.Remove(k.file(mountpoint)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return errors.Join(unlessGone(os.Remove(k.file(mountpoint))), unlessGone(os.Remove(k.permitPath(mountpoint))))
 }
 
 // argumentBytes limits the size of the arguments of one exportfs. The kernel allows a command line a
@@ -267,7 +284,8 @@ func (k *Kernel) lastFlush() (at time.Time, known bool) {
 	return time.Unix(seconds, 0), err == nil
 }
 
-// Run keeps mounted snapshots reachable until ctx ends. The kernel's server needs no other supervision.
+// Run keeps mounted snapshots reachable, and the clients of removed exports from waiting for those of others, until
+// ctx ends. The kernel's server needs no other supervision.
 func (k *Kernel) Run(ctx context.Context) error {
 	for ticker := time.Tick(refusalPoll); ; {
 		select {
@@ -275,6 +293,9 @@ func (k *Kernel) Run(ctx context.Context) error {
 			return nil
 		case <-ticker:
 			k.forgetRefusedSnapshots(ctx)
+			k.mu.Lock()
+			k.answerOpenQuestions()
+			k.mu.Unlock()
 		}
 	}
 }

@@ -37,8 +37,9 @@ const maxKernelEntries = 4096
 var errOverlap = errors.New("access rules overlap in too many ways for the kernel's server: make them fewer or wider")
 
 // kernelEntries returns the client entries of an export. exportfs does not preserve their order, so
-// overlapping networks with different access levels are split into disjoint ones.
-func kernelEntries(export Export, anyPort bool) ([]kernelEntry, error) {
+// overlapping networks with different access levels are split into disjoint ones. permit is the option that names
+// the export's permit.
+func kernelEntries(export Export, anyPort bool, permit string) ([]kernelEntry, error) {
 	clients, err := disjoint(export.Clients)
 	if err != nil {
 		return nil, err
@@ -46,7 +47,7 @@ func kernelEntries(export Export, anyPort bool) ([]kernelEntry, error) {
 	entries := make([]kernelEntry, 0, len(clients))
 	for _, c := range clients {
 		e := kernelEntry{client: clientName(c.Prefix)}
-		e.want = []string{"fsid=" + export.FSID, "sync", "no_subtree_check", "mountpoint"}
+		e.want = []string{"fsid=" + export.FSID, "sync", "no_subtree_check", permit}
 		choose := func(yes bool, one, other string) {
 			if !yes {
 				one, other = other, one

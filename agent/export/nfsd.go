@@ -19,7 +19,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// NfsdConfig configures an Nfsd. All fields except Grace and AnyPort are required.
+// NfsdConfig configures an Nfsd. All fields except Grace, AnyPort, Clients and Awaited are required.
 type NfsdConfig struct {
 	// Table is the path of the export table, and Dir is the directory for the server's mounts. Neither
 	// path may contain symbolic links.
@@ -32,6 +32,11 @@ type NfsdConfig struct {
 	// none can open a file.
 	Grace   time.Duration
 	AnyPort bool
+	// Clients is a directory in which the NFSv4 clients are recorded, so that they can reclaim their locks after
+	// a restart.
+	Clients string
+	// Awaited returns the fsids of the shares that this server is to export. Their clients wait until it does.
+	Awaited func() []string
 	Logger  *slog.Logger
 }
 
@@ -44,10 +49,13 @@ type Nfsd struct {
 	where    nfsdPlace
 	ready    chan struct{} // closed once the kernel's upcalls are being answered
 	starting chan struct{} // signals that the kernel is about to create its cld pipe
+	// channels carry the upcalls, by cache. The map is complete once ready is closed.
+	channels map[string]*os.File
 
 	changing sync.Mutex // serializes starting and stopping the server
 	mu       sync.Mutex
 	table    *table
+	open     map[string]map[string]bool // by cache: the upcalls that wait for a share
 }
 
 // NewNfsd reads the table, if there is one. It starts nothing.
@@ -55,7 +63,8 @@ func NewNfsd(config NfsdConfig) (*Nfsd, error) {
 	table, err := openTable(config.Table)
 	return &Nfsd{
 		config: config, where: nfsdPlace{config.Dir, config.Namespace}, table: table,
-		ready: make(chan struct{}), starting: make(chan struct{}, 1),
+		ready: make(chan struct{}), starting: make(chan struct{}, 1), channels: map[string]*os.File{},
+		open: map[string]map[string]bool{cacheClients: {}, cacheHandles: {}, cacheExports: {}},
 	}, err
 }
 
@@ -102,6 +111,7 @@ func (n *Nfsd) Apply(ctx context.Context, mountpoint string, want *tarnv1.Export
 	if err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
+	n.answerOpenUpcalls()
 	n.where.releaseSnapshots(ctx, export, want.GetExpiredSnapshots())
 	return exportLocations(n.config.Host, export.path(), new("")), refused, nil
 }
@@ -135,6 +145,11 @@ func (n *Nfsd) put(export Export) error {
 	defer n.mu.Unlock()
 	if err := errors.Join(checkFSID(export.FSID), n.table.checkConflict(export)); err != nil {
 		return err
+	}
+	if _, served := n.table.at(export.Mountpoint); !served && len(n.open[cacheClients])+len(n.open[cacheHandles]) > 0 {
+		if err := reconnect(n.config.Namespace, export); err != nil {
+			n.config.Logger.Warn("a request that has waited for the share may be refused", "mountpoint", export.Mountpoint, "err", err)
+		}
 	}
 	return n.table.put(export)
 }

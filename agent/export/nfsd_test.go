@@ -145,6 +145,6 @@ func FuzzNfsdAnswers(f *testing.F) {
 				t.Errorf("a server without exports answers %q", answer)
 			}
 		}
-		cldAnswer([]byte(question), true)
+		_, _ = clientRecords(t.TempDir()).answer([]byte(question), false)
 	})
 }

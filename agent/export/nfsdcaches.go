@@ -56,19 +56,67 @@ func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
 			if err != nil {
 				return err
 			}
+			n.channels[cache] = channel
+		}
+		for cache, channel := range n.channels {
 			group.Go(func() error {
 				return eachUpcall(ctx, channel, time.Hour, func(question []byte) {
 					n.mu.Lock()
 					defer n.mu.Unlock()
-					if _, err := channel.WriteString(n.answer(cache, string(question), time.Now())); err != nil {
-						n.config.Logger.Warn("the kernel's NFS server refuses an answer", "question", string(question), "err", err)
-					}
+					n.reply(cache, string(question))
 				})
 			})
 		}
 		close(n.ready)
+		group.Go(func() error { return n.retryUpcalls(ctx) })
 		return nil
 	})
+}
+
+// reply answers an upcall, unless the answer is a refusal that an awaited share may change. The caller holds n.mu.
+func (n *Nfsd) reply(cache, question string) {
+	answer := n.answer(cache, question, time.Now())
+	if strings.HasSuffix(answer, " \n") && n.awaits(cache, question) {
+		n.open[cache][question] = true
+		return
+	}
+	delete(n.open[cache], question)
+	if _, err := n.channels[cache].WriteString(answer); err != nil {
+		n.config.Logger.Warn("the kernel's NFS server refuses an answer", "question", question, "err", err)
+	}
+}
+
+// awaits reports whether an upcall may be about a share that is not exported yet.
+func (n *Nfsd) awaits(cache, question string) bool {
+	if n.config.Awaited == nil || cache == cacheExports {
+		return false
+	}
+	return slices.ContainsFunc(n.config.Awaited(), func(fsid string) bool {
+		meant := cache == cacheClients || strings.Contains(question, fsidHex(Export{FSID: fsid}))
+		return meant && !slices.ContainsFunc(n.table.rows, func(r *row) bool { return r.FSID == fsid && n.where.offered(r.Export) })
+	})
+}
+
+func (n *Nfsd) answerOpenUpcalls() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for cache, questions := range n.open {
+		for question := range questions {
+			n.reply(cache, question)
+		}
+	}
+}
+
+// retryUpcalls answers the open upcalls for shares that are no longer awaited, until ctx ends.
+func (n *Nfsd) retryUpcalls(ctx context.Context) error {
+	for ticker := time.Tick(refusalPoll); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker:
+			n.answerOpenUpcalls()
+		}
+	}
 }
 
 // eachUpcall calls handle for each message from the kernel until ctx ends, and then closes file. It

@@ -2,9 +2,10 @@ package export
 
 import "sync"
 
-// removal is a pending request to remove the export of one mountpoint.
+// removal is a pending request to remove or suspend the export of one mountpoint.
 type removal struct {
 	mountpoint string
+	suspend    bool
 	puts       uint64 // table.puts at the time of the removal; see table.removeSince
 	done       chan error
 }
@@ -16,8 +17,8 @@ type removals struct {
 	waiting []*removal
 }
 
-func (q *removals) add(mountpoint string) *removal {
-	r := &removal{mountpoint: mountpoint, done: make(chan error, 1)}
+func (q *removals) add(mountpoint string, suspend bool) *removal {
+	r := &removal{mountpoint: mountpoint, suspend: suspend, done: make(chan error, 1)}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.waiting = append(q.waiting, r)

@@ -124,7 +124,7 @@ func (r record) retire(ctx context.Context, dir string) error {
 // private Ganesha.
 const severPatience = 2 * time.Second
 
-// Sever makes a mountpoint unreachable for every client at once. It uses only the record that Remember
+// Sever makes a mountpoint unreachable for every client at once, and for good. It uses only the record that Remember
 // left in dir, so it works while the agent is stopped or dead. It is idempotent and does not modify
 // the agent's table. The effect depends on the server:
 //

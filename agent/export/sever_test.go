@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -67,6 +68,9 @@ func TestSeverWithADumbBus(t *testing.T) {
 	if err := os.WriteFile(layout.pid(), []byte(strconv.Itoa(server.Process.Pid)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	for !ganeshaAlive(layout) { // a process has no command line until its exec is complete
+		runtime.Gosched()
+	}
 	place := ganeshaPlace{Exports: layout.dir, Bus: layout.busAddress(), Dir: layout.dir}
 	if err := place.severOrKill(t.Context(), "/p/a"); err != nil {
 		t.Error(err)
@@ -106,14 +110,14 @@ func TestSeverFromTheKernel(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustSever(t, k.dir, aMount)
-	if have := k.read(t); have != "" {
-		t.Errorf("etab is %q", have)
+	if table, err := k.Kernel.etab(); err != nil || k.permitted(aMount) || !k.needsPermit(table, aMount) {
+		t.Errorf("it is still in force: %v, %v", table, err)
 	}
 	if all, _ := k.List(t.Context()); len(all) != 1 {
 		t.Errorf("the agent's table changed: %v", all)
 	}
 	mustApply(t, k, aMount, exportsOf(shareFSID, rule("1", "10.0.0.1", rw)), false)
-	if have := k.read(t); !strings.Contains(have, "10.0.0.1(") {
+	if have := k.read(t); !strings.Contains(have, "10.0.0.1(") || !k.permitted(aMount) {
 		t.Errorf("applied again, etab is %q", have)
 	}
 }

@@ -49,7 +49,7 @@ func NewSeverer(dir string) *Severer {
 }
 
 // Sever makes every recorded export for which wanted returns true unreachable, like the function
-// Sever. It returns when ctx ends at the latest.
+// Sever. The clients of the kernel's server wait, as after Kernel.Suspend. It returns when ctx ends at the latest.
 func (s *Severer) Sever(ctx context.Context, wanted func(Export) bool) error {
 	wish := &severance{ctx: ctx, wanted: wanted, done: make(chan error, 1)}
 	s.mu.Lock()
@@ -138,7 +138,7 @@ func (s *Severer) begin(ctx context.Context, cancel func(), r record, mountpoint
 		return func(string) error { return err }
 	}
 	k := &Kernel{config: r.Kernel.defaults()}
-	failed := k.withdraw(ctx, mountpoints...)
+	failed := k.suspend(ctx, mountpoints...)
 	settled := map[string]chan struct{}{}
 	var clear []string
 	for _, m := range mountpoints {

@@ -26,6 +26,7 @@ func severedHost(t *testing.T, n int, script string) (dir string) {
 	k, err := NewKernel(KernelConfig{
 		Table: filepath.Join(dir, "table.json"), Host: "192.0.2.1", Dir: filepath.Join(dir, "exports.d"),
 		Command: []string{exportfs}, Etab: filepath.Join(dir, "etab"), Proc: filepath.Join(dir, "proc"), Caches: filepath.Join(dir, "caches"),
+		Permits: filepath.Join(dir, "permits"),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -79,7 +79,7 @@ func snapshotEntries(fsid string, share []kernelEntry) []kernelEntry {
 	entries := make([]kernelEntry, len(share))
 	for i, e := range share {
 		want := slices.DeleteFunc(slices.Clone(e.want), func(option string) bool {
-			return strings.HasPrefix(option, "fsid=") || option == "mountpoint" || option == "rw" || option == "ro"
+			return strings.HasPrefix(option, "fsid=") || option == "rw" || option == "ro"
 		})
 		want = append(want, "ro", "crossmnt", "nohide", fmt.Sprint("fsid=", number))
 		entries[i] = kernelEntry{client: e.client, options: strings.Join(want, ",") + ",sec=sys", want: want}
@@ -115,7 +115,7 @@ func (k *Kernel) withdrawSnapshots(ctx context.Context) error {
 	var gone []string
 	for _, export := range k.table.list() {
 		if clients := table.clientsOf(export.Mountpoint + controlDir); len(clients) > 0 {
-			entries, unusable := kernelEntries(export, k.config.AnyPort)
+			entries, unusable := k.entries(export)
 			gone, err = append(gone, clients...), errors.Join(err, unusable, k.writeFile(export.Mountpoint, entries, nil))
 		}
 	}

@@ -43,6 +43,8 @@ type Export struct {
 	Member bool `json:"member,omitempty"`
 	// Twice says that another server exports it, too.
 	Twice bool `json:"twice,omitempty"`
+	// Waits is set only in lists, for an export that is not in force, and whose clients wait for it.
+	Waits bool `json:"waits,omitempty"`
 	// Replica is set only in the lists that endpoints return, whose entries have just this field and
 	// Mountpoint.
 	Replica string `json:"replica,omitempty"`

@@ -54,7 +54,12 @@ func (s *Store) Path(share string) string { return filepath.Join(s.dir, share+".
 // Check returns ErrMissing or ErrUnusable, wrapped with a remedy, if the share's key file cannot be
 // used. nil means that the file has the right size and is private to its owner, not that it holds the
 // right key.
-func (s *Store) Check(share string) error {
+func (s *Store) Check(share string) error { return s.check(share, true) }
+
+// CheckText is Check for a passphrase or a key in hex, whose file may have any size.
+func (s *Store) CheckText(share string) error { return s.check(share, false) }
+
+func (s *Store) check(share string, raw bool) error {
 	if err := checkID(share); err != nil {
 		return err
 	}
@@ -65,7 +70,7 @@ func (s *Store) Check(share string) error {
 		return fmt.Errorf("%s: copy it there from a host that has it: %w", path, ErrMissing)
 	case err != nil:
 		return fmt.Errorf("look at key file: %w: %w", err, ErrUnusable)
-	case !info.Mode().IsRegular() || info.Size() != Size:
+	case !info.Mode().IsRegular() || raw && info.Size() != Size:
 		return fmt.Errorf("%s is no file of %d bytes: copy it anew from a host that has it: %w", path, Size, ErrUnusable)
 	case info.Mode().Perm()&0o077 != 0:
 		return fmt.Errorf("%s can be read by others (mode %v): chmod 600 %s: %w", path, info.Mode().Perm(), path, ErrUnusable)

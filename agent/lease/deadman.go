@@ -262,10 +262,10 @@ func (d *Deadman) start(ctx context.Context) (*session, error) {
 	d.sequence++
 	first := order{Sequence: d.sequence, Arm: all}
 	d.mu.Unlock()
-	// The timeout is longer than usual, because the process has to start and may first have to query
-	// its predecessor. The lock is not held meanwhile: no other goroutine writes to the session until
+	// The timeout is much longer than usual, because the process has to start and may first have to query
+	// its predecessor, which guards meanwhile. The lock is not held meanwhile: no other goroutine writes to the session until
 	// it is the current one.
-	patience := 5*d.config.Patience + handoverPatience
+	patience := 60*d.config.Patience + handoverPatience
 	confirmed, err := s.send(first, patience)
 	if err == nil {
 		err = s.ready(ctx, confirmed, patience)

@@ -39,7 +39,7 @@ const (
 	hurried  = 100 * time.Millisecond
 	hurryFor = 15 * time.Second
 	// stopTimeout bounds the stopping of the engine's processes when the Replica ends.
-	stopTimeout = 15 * time.Second
+	stopTimeout = time.Minute
 )
 
 // Replica runs one replica of a writable share. To its replicate.Worker the dataset is that of an
@@ -256,6 +256,9 @@ func (m mount) Apply(_ context.Context, mountpoint string, _ *tarnv1.Exports, _ 
 
 // Remove implements replicate.Exporter.
 func (m mount) Remove(ctx context.Context, mountpoint string) error { return m.stop(ctx, mountpoint) }
+
+// Suspend implements replicate.Exporter. The clients go on with another replica.
+func (m mount) Suspend(ctx context.Context, mountpoint string) error { return m.stop(ctx, mountpoint) }
 
 // noLease lets the worker keep a brick writable without a lease, since the quorum is the fence.
 type noLease struct{}

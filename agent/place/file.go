@@ -80,28 +80,33 @@ func save[T any](file string, all map[string]T) error {
 	return nil
 }
 
-// RenamePool gives the datasets in root's records in dir the new name of their pool. Neither the helper nor the agent
-// may be running.
+// RenamePool gives the datasets in root's records in dir the new name of their pool. No Store may be open there. It writes
+// nothing if no dataset has the former name.
 func RenamePool(dir, former, pool string) error {
+	changed := false
 	rename := func(name string) string {
 		if within(name, former) {
+			changed = true
 			return pool + strings.TrimPrefix(name, former)
 		}
 		return name
 	}
 	c, err := loadContents(dir)
 	allowed, unread := load[string](filepath.Join(dir, allowedFile))
-	if err = errors.Join(err, unread); err == nil && len(allowed) > 0 {
-		err = save(filepath.Join(dir, allowedFile), withKeys(allowed, rename))
-	}
-	if err != nil || len(c.places)+len(c.renamed) == 0 {
+	if err = errors.Join(err, unread); err != nil {
 		return err
 	}
 	for id, r := range c.places {
 		r.Dataset = rename(r.Dataset)
 		c.places[id] = r
 	}
-	return contents{c.places, withKeys(c.renamed, rename)}.save(dir)
+	if allowed, c.renamed = withKeys(allowed, rename), withKeys(c.renamed, rename); !changed {
+		return nil
+	}
+	if len(allowed) > 0 {
+		err = save(filepath.Join(dir, allowedFile), allowed)
+	}
+	return errors.Join(err, c.save(dir))
 }
 
 func withKeys[T any](all map[string]T, rename func(string) string) map[string]T {

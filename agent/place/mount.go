@@ -263,6 +263,9 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 		if err != nil || strings.Contains(m.Dataset, "@") { // a snapshot goes with its dataset
 			continue
 		}
+		if !within(m.Dir, r.mountpoint()) && s.isSpared(ctx, m.Dataset) {
+			continue
+		}
 		// ZFS cannot unmount a legacy mount, which is in the way only inside the member.
 		if err = s.cfg.Engine.Unmount(ctx, m.Dataset, false); err != nil && !within(m.Dir, r.mountpoint()) {
 			if f, _ := s.find(ctx, m.Dataset); f.exists && f.mountpoint == "" {

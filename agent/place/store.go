@@ -160,6 +160,11 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 		if next.Original, err = s.original(ctx, p.Dataset); err != nil {
 			return err
 		}
+		if p.Tree != "" && s.isSpared(ctx, p.Dataset) { // its exclusion has ended, so Fence has to cover those below it
+			if err := s.cfg.Engine.Inherit(ctx, p.Dataset, zfs.PropSpared); err != nil {
+				return err
+			}
+		}
 	}
 	if s.reseal(earlier, next); earlier.Place == p && earlier.Found == next.Found && earlier.GUID == next.GUID {
 		return nil
@@ -185,7 +190,7 @@ func (s *Store) Release(ctx context.Context, replica string) error {
 	s.reseal(earlier, Record{})
 	if earlier.Tree != "" && earlier.Dataset != "" {
 		below, _ := s.cfg.Engine.Datasets(ctx, earlier.Dataset) // it may have been destroyed
-		if err := EndDeferrals(ctx, s.cfg.Engine, below); err != nil && !errors.Is(err, zfs.ErrBusy) {
+		if err := errors.Join(EndDeferrals(ctx, s.cfg.Engine, below), EndSparing(ctx, s.cfg.Engine, below)); err != nil && !errors.Is(err, zfs.ErrBusy) {
 			return err
 		}
 	}
@@ -217,6 +222,9 @@ func (s *Store) store(next contents) error {
 	return nil
 }
 
+// inherit, as the value in Record.Original, stands for zfs inherit.
+const inherit = "inherit"
+
 // original returns the assignments that restore the properties which the helper does not set otherwise.
 func (s *Store) original(ctx context.Context, dataset string) (assignments []string, err error) {
 	props, err := s.cfg.Engine.Get(ctx, dataset, zfs.PropMountpoint, zfs.PropCanMount, zfs.PropSetuid, zfs.PropDevices, "sharenfs", "sharesmb")
@@ -224,7 +232,7 @@ func (s *Store) original(ctx context.Context, dataset string) (assignments []str
 		if p := props[name]; p.Source == zfs.SourceLocal || p.Source == zfs.SourceReceived {
 			assignments = append(assignments, name+"="+p.Value)
 		} else {
-			assignments = append(assignments, name+"=inherit")
+			assignments = append(assignments, name+"="+inherit)
 		}
 	}
 	return assignments, err

@@ -28,7 +28,8 @@ const (
 	Mount Op = "mount"
 	// Replay mounts and unmounts a member, also while those above it are not mounted.
 	Replay Op = "replay"
-	// Clear waits until no member is mounted below a member, and unmounts the other datasets there.
+	// Clear waits until no member is mounted below a member, and unmounts the other datasets there, unless they
+	// were spared.
 	Clear Op = "clear"
 	// AwaitMounts waits until all members of Place.Tree are mounted.
 	AwaitMounts Op = "await"
@@ -43,6 +44,8 @@ const (
 	Furnish Op = "furnish"
 	// Defer keeps ZFS from mounting Place.Dataset, which is excluded, before the member that it lies in.
 	Defer Op = "defer"
+	// Spare keeps Place.Dataset, which has no copy, from inheriting tarn's properties, unless it is mounted in the tree.
+	Spare Op = "spare"
 )
 
 // Do performs a task for the claimed replica of p.
@@ -59,6 +62,8 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.furnish(ctx, p)
 	case op == Defer:
 		return s.deferMount(ctx, p)
+	case op == Spare:
+		return s.spare(ctx, p)
 	case r.Tree == "" || r.Dataset == "":
 		return refusef("replica %s has not claimed a dataset of a tree", p.Replica)
 	}

@@ -208,13 +208,13 @@ func (o *Orphans) hide(ctx context.Context, d zfs.Dataset) error {
 	if !known {
 		o.Log.Warn("dataset is assigned to nobody; it is kept, out of reach", "dataset", d.Name, "used", d.Used)
 	}
-	return o.withdraw(ctx, d)
+	return o.withdraw(ctx, d, o.Exports.Remove)
 }
 
-// withdraw unexports a dataset, stops the units that are bound to it, and unmounts it.
-func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset) error {
+// withdraw ends the export of a dataset, stops the units that are bound to it, and unmounts it.
+func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset, unexport func(context.Context, string) error) error {
 	if d.Mountpoint != "" {
-		if err := o.Exports.Remove(ctx, d.Mountpoint); err != nil {
+		if err := unexport(ctx, d.Mountpoint); err != nil {
 			return err
 		}
 	}
@@ -231,7 +231,7 @@ func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset) error {
 }
 
 // stopTries bounds the wait for a replica's bound units. Each try waits for a second.
-const stopTries = 30
+const stopTries = 120
 
 func (o *Orphans) stopUnits(ctx context.Context, replica string) (err error) {
 	for try := 0; o.Targets != nil && try < stopTries && ctx.Err() == nil; try++ {
@@ -254,8 +254,8 @@ func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, err
 	}), err
 }
 
-// Quiesce unexports and unmounts all writable replica datasets in the pools, assigned or not, unless
-// they are Leased. The agent calls it at startup and shutdown. The replicas in staying are only unexported.
+// Quiesce suspends the exports of all writable replica datasets in the pools, assigned or not, and unmounts them,
+// unless they are Leased. The agent calls it at startup and shutdown. The replicas in staying are not unmounted.
 func (o *Orphans) Quiesce(ctx context.Context, staying map[string]bool, pools ...string) error {
 	var problems []error
 	for _, pool := range pools {
@@ -280,7 +280,7 @@ func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error
 	group.SetLimit(withdrawAtOnce)
 	for _, d := range slices.Backward(datasets) { // in a tree, children first
 		group.Go(func() error {
-			err := o.withdraw(ctx, d)
+			err := o.withdraw(ctx, d, o.Exports.Suspend)
 			if err != nil {
 				failed.Add(1)
 			}

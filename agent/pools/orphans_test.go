@@ -62,7 +62,7 @@ func TestSweepLeavesWhatIsAssignedMeanwhile(t *testing.T) {
 // slowRemovals take a second each, and fail for one mountpoint.
 type slowRemovals struct{ replicate.Exporter }
 
-func (slowRemovals) Remove(ctx context.Context, mountpoint string) error {
+func (slowRemovals) Suspend(ctx context.Context, mountpoint string) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()

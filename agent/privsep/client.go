@@ -26,7 +26,7 @@ type Client struct {
 }
 
 // patience is the timeout for connecting, sending a call and receiving the confirmation of its start.
-const patience = 30 * time.Second
+const patience = 2 * time.Minute
 
 // unreachable wraps a connection error in a zfs.Error that says how to start the helper.
 func (c Client) unreachable(verb string, err error) error {
@@ -186,7 +186,7 @@ func (c Client) do(ctx context.Context, asked call) (answer, error) {
 }
 
 // longest is the timeout of a call that starts no process. Such a call may wait for an NFS server.
-const longest = time.Minute
+const longest = 5 * time.Minute
 
 func mode(readOnly bool) string {
 	if readOnly {
@@ -246,6 +246,21 @@ func (c Client) Apply(ctx context.Context, mountpoint string, want *tarnv1.Expor
 // Remove has the helper unexport a mountpoint.
 func (c Client) Remove(ctx context.Context, mountpoint string) error {
 	_, err := c.do(ctx, call{Verb: verbRemove, Args: []string{mountpoint}})
+	return err
+}
+
+// Suspend has the helper call endpoint.Host.Suspend. The helper of an earlier release removes the export instead.
+func (c Client) Suspend(ctx context.Context, mountpoint string) error {
+	a, err := c.do(ctx, call{Verb: verbSuspend, Args: []string{mountpoint}})
+	if a.Refused != "" {
+		return c.Remove(ctx, mountpoint)
+	}
+	return err
+}
+
+// Dismiss has the helper call endpoint.Host.Dismiss.
+func (c Client) Dismiss(ctx context.Context, fsid string) error {
+	_, err := c.do(ctx, call{Verb: verbDismiss, Args: []string{fsid}})
 	return err
 }
 

@@ -6,12 +6,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// exports handles the verbs apply, remove and exported. The exporter validates the access rules; it
+// exports handles the verbs that change and list exports. The exporter validates the access rules; it
 // accepts only IP prefixes and access levels, never raw server options.
 func (s *Server) exports(ctx context.Context, asked call) (a answer, changes bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, longest)
@@ -20,9 +21,17 @@ func (s *Server) exports(ctx context.Context, asked call) (a answer, changes boo
 	case verbApply:
 		a, err = s.apply(ctx, asked)
 		return a, true, err
-	case verbRemove:
+	case verbDismiss:
+		if err := one(uuid.Validate)(asked.Args); err != nil {
+			return a, true, fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+		return a, true, s.config.Exporter.Dismiss(ctx, asked.Args[0])
+	case verbRemove, verbSuspend:
 		if err := one(s.config.Policy.exportable)(asked.Args); err != nil {
 			return a, true, fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+		if asked.Verb == verbSuspend {
+			return a, true, s.config.Exporter.Suspend(ctx, asked.Args[0])
 		}
 		return a, true, s.config.Exporter.Remove(ctx, asked.Args[0])
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // noted is an exporter that remembers what it was asked for.
-type noted struct{ asked []string }
+type noted struct{ asked, dismissed []string }
 
 func (n *noted) Apply(_ context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	n.asked = append(n.asked, "apply "+mode(readOnly)+" "+mountpoint)
@@ -123,4 +123,23 @@ func FuzzExports(f *testing.F) {
 			}
 		}
 	})
+}
+
+func (n *noted) Suspend(_ context.Context, mountpoint string) error {
+	n.asked = append(n.asked, "suspend "+mountpoint)
+	return nil
+}
+
+func (n *noted) Dismiss(_ context.Context, fsid string) error {
+	n.dismissed = append(n.dismissed, fsid)
+	return nil
+}
+
+func TestOnlyReplicasAreSuspended(t *testing.T) {
+	const fsid = "0198f0aa-1111-7222-8333-444455556666"
+	c, n := exporting(t)
+	if c.Suspend(t.Context(), "/srv/fast/a") != nil || c.Suspend(t.Context(), "/etc") == nil || c.Dismiss(t.Context(), fsid) != nil || c.Dismiss(t.Context(), "../x") == nil ||
+		!slices.Equal(n.asked, []string{"suspend /srv/fast/a"}) || !slices.Equal(n.dismissed, []string{fsid}) {
+		t.Errorf("the server heard %q and %q", n.asked, n.dismissed)
+	}
 }

@@ -31,6 +31,7 @@ func TestPolicyAllowsTheAgentsWork(t *testing.T) {
 		"zfs destroy tank/tarn/a", "zfs destroy tank/tarn/a@x,y", "zfs destroy -nvp tank/tarn/a@x,y", "zfs destroy tank/tarn/a#x",
 		"zfs send -c -L -i tank/tarn/a#x tank/tarn/a@y", "zfs send -nP -w tank/tarn/a@y", "zfs receive -u -s -o canmount=noauto tank/tarn/a@y", "zfs receive -A tank/tarn/a",
 		"zfs load-key -L file:///var/lib/tarn-agent/keys/k tank/tarn/e", "zfs load-key -L file:///var/lib/tarn-agent/keys/k -n tank/tarn/e",
+		"zfs load-key tank/tarn/e", "zfs load-key -n tank/tarn/e", "zfs unload-key tank/tarn/e",
 		"zfs set acltype=posix exec=off com.example:owner=sales tank/tarn/a", "zfs inherit com.example:owner tank/tarn/a",
 		"zfs create -o canmount=off tank/tarn/.staging", "zfs receive -u -s tank/tarn/.staging/a@y", "zfs rename tank/tarn/.staging/a tank/tarn/a",
 		"zfs clone -o canmount=noauto tank/tarn/a@x tank/tarn/.divergent/a", "zfs set canmount=on tank/tarn/a", "zfs set mountpoint=/srv/fast/a fast/tarn/a", "zfs set mountpoint=none tank/tarn/.divergent/a-3",
@@ -76,7 +77,8 @@ func TestPolicyRefuses(t *testing.T) {
 		"zfs set keylocation=file:///etc/shadow tank/tarn/a", "zfs set keylocation=https://x/y tank/tarn/a", "zfs set com.sun:auto-snapshot=true tank/tarn/a", "zfs set org.openzfs.systemd:requires=x.service tank/tarn/a",
 		"zfs set checksum=off tank/tarn/a", "zfs set acltype=other tank/tarn/a", "zfs set com.example:x=y tank/home", "zfs set zoned=on tank/tarn/a", "zfs set dedup=on tank/tarn/a",
 		"zfs create -o mountpoint=/root tank/tarn/a", "zfs receive -u -o mountpoint=/root tank/tarn/a@x", "zfs set readonly=on", "zfs set tank/tarn/a",
-		"zfs load-key -L file:///etc/shadow tank/tarn/a", "zfs load-key -L file:///var/lib/tarn-agent/keys/../../../etc/shadow tank/tarn/a", "zfs load-key tank/tarn/a", "zfs load-key -a",
+		"zfs load-key -L file:///etc/shadow tank/tarn/a", "zfs load-key -L file:///var/lib/tarn-agent/keys/../../../etc/shadow tank/tarn/a", "zfs load-key tank/home", "zfs load-key -a",
+		"zfs load-key -L prompt tank/tarn/a", "zfs unload-key -a", "zfs unload-key -r tank/tarn/a", "zfs unload-key tank/home",
 	} {
 		args := strings.Fields(line)
 		if _, err := policy().Check(args[0], args[1:]); !errors.Is(err, ErrRefused) {

@@ -24,6 +24,8 @@ import (
 type Exporter interface {
 	Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error)
 	Remove(ctx context.Context, mountpoint string) error
+	Suspend(ctx context.Context, mountpoint string) error
+	Dismiss(ctx context.Context, fsid string) error
 	List(ctx context.Context) ([]export.Export, error)
 }
 
@@ -340,7 +342,7 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 	case verbRenew, verbFeatures:
 		a, err = s.addresses(ctx, asked)
 		return a, false, err
-	case verbApply, verbRemove, verbExported:
+	case verbApply, verbRemove, verbSuspend, verbDismiss, verbExported:
 		if s.config.Exporter == nil {
 			return a, true, fmt.Errorf("%w: no export server is configured", ErrRefused)
 		}

@@ -36,13 +36,14 @@ var zfsVerbs = map[string]verb{
 	"unmount": {true, func(p Policy, args []string) error {
 		return checkArgs(args, options{"-f": nil}, one(p.orAdopted(p.Owned)))
 	}},
-	"snapshot": {true, func(p Policy, args []string) error { return checkArgs(args, nil, each(p.snapshot)) }},
-	"rollback": {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.snapshot)) }},
-	"hold":     {true, Policy.checkHold},
-	"release":  {true, Policy.checkHold},
-	"bookmark": {true, Policy.checkBookmark},
-	"receive":  {true, Policy.checkReceive},
-	"load-key": {true, Policy.checkLoadKey},
+	"snapshot":   {true, func(p Policy, args []string) error { return checkArgs(args, nil, each(p.snapshot)) }},
+	"rollback":   {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.snapshot)) }},
+	"hold":       {true, Policy.checkHold},
+	"release":    {true, Policy.checkHold},
+	"bookmark":   {true, Policy.checkBookmark},
+	"receive":    {true, Policy.checkReceive},
+	"load-key":   {true, Policy.checkLoadKey},
+	"unload-key": {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.below)) }},
 }
 
 var zpoolVerbs = map[string]verb{
@@ -314,10 +315,8 @@ func (p Policy) checkReceive(args []string) error {
 	}))
 }
 
+// checkLoadKey also accepts the dataset's own keylocation. Only root can have set one outside of KeyDir.
 func (p Policy) checkLoadKey(args []string) error {
-	if len(args) == 0 || args[0] != "-L" {
-		return errors.New("the key's file is named: -L comes first")
-	}
 	return checkArgs(args, options{"-L": p.keyFile, "-n": nil}, one(p.below))
 }
 

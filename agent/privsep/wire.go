@@ -34,6 +34,8 @@ const (
 	verbDeadman  = "deadman"  // with two files: orders, answers
 	verbApply    = "apply"    // args: ro or rw, mountpoint; with Exports
 	verbRemove   = "remove"   // args: mountpoint
+	verbSuspend  = "suspend"  // args: mountpoint
+	verbDismiss  = "dismiss"  // args: fsid
 	verbExported = "exported" // no args
 	verbRenew    = "renew"    // no args; with Ends
 	verbFeatures = "features" // no args

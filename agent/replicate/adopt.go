@@ -18,7 +18,7 @@ import (
 )
 
 // comparePatience is the timeout of a request to the source that blocks the worker's loop.
-const comparePatience = 15 * time.Second
+const comparePatience = 2 * time.Minute
 
 // compareFormer asks the source whether it can send increments on top of the dataset that is to be
 // adopted. It runs before the dataset is changed, because the user adopts a copy to avoid a full send.

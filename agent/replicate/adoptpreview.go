@@ -88,6 +88,9 @@ func describeFormer(ctx context.Context, c Config, s *state) (*tarnv1.ManageFind
 		Obstacle: s.adoptionObstacle().Error(), UsedBytes: d.Used, SizeGib: s.a.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
 		RenamedBelow: s.l.root(), SwitchedOff: like.Exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
 	}
+	if d.Encrypted && d.EncryptionRoot == d.Name {
+		out.KeyLocation = strings.ToValidUTF8(d.KeyLocation, "?")
+	}
 	if out.SizeGib == 0 {
 		out.SizeGib = foundSize(&d)
 	}

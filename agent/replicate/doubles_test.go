@@ -42,6 +42,8 @@ type testExports struct {
 	err error
 	// refuse is what a path that is none fails with, as with a real server; optional.
 	refuse error
+	// waiting has the mountpoints whose exports are suspended.
+	waiting map[string]bool
 }
 
 func (e *testExports) Apply(_ context.Context, mp string, _ *tarnv1.Exports, ro bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
@@ -51,6 +53,7 @@ func (e *testExports) Apply(_ context.Context, mp string, _ *tarnv1.Exports, ro 
 		return nil, nil, e.err
 	}
 	e.all[mp] = ro
+	delete(e.waiting, mp)
 	return []*tarnv1.ReportedExport{{Path: "host:" + mp}}, nil, nil
 }
 
@@ -61,7 +64,30 @@ func (e *testExports) Remove(_ context.Context, mp string) error {
 		return e.refuse
 	}
 	delete(e.all, mp)
+	delete(e.waiting, mp)
 	return nil
+}
+
+func (e *testExports) Suspend(_ context.Context, mp string) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if mp == "" {
+		return e.refuse
+	}
+	if e.waiting == nil {
+		e.waiting = map[string]bool{}
+	}
+	if _, exported := e.all[mp]; exported {
+		e.waiting[mp] = true
+	}
+	delete(e.all, mp)
+	return nil
+}
+
+func (e *testExports) waits(mp string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.waiting[mp]
 }
 
 // state tells if the mountpoint is exported, and how.

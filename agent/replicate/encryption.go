@@ -1,11 +1,14 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
+	"tarn/agent/keys"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -26,8 +29,8 @@ const (
 	keyFormat = "raw"
 )
 
-// keyEvery is the interval between checks for a missing key file. keyCheck is the interval between
-// checks whether the key is loaded; it is long because each one starts a process.
+// keyEvery is the interval between checks for a missing key file, and for a key that is loaded by hand into a locked
+// active replica. keyCheck is the interval of that check for other replicas; it is long because each one starts a process.
 const (
 	keyEvery = 5 * time.Second
 	keyCheck = 10 * time.Minute
@@ -83,6 +86,68 @@ func (w *Worker) prepareEncryption() (map[string]string, error) {
 	}, nil
 }
 
+// keySources returns the places from which the dataset's key may be loaded: the share's key file, and then its own
+// keylocation. If there is none, the error says how to unlock it.
+func (w *Worker) keySources() (sources []string, err error) {
+	d, file := w.s.f.ds, ""
+	if err = errNoKeys; w.cfg.Keys != nil {
+		check := w.cfg.Keys.CheckText
+		if d.KeyFormat == keyFormat {
+			check = w.cfg.Keys.Check
+		}
+		if file, err = w.cfg.Keys.Path(w.cfg.ShareID), check(w.cfg.ShareID); err == nil {
+			sources = append(sources, file)
+		}
+	}
+	if w.hasOwnKeyLocation() {
+		sources = append(sources, zfs.OwnKeyLocation)
+	}
+	switch {
+	case len(sources) > 0:
+		return sources, nil
+	case d.KeyFormat != keyFormat && errors.Is(err, keys.ErrMissing):
+		return nil, fmt.Errorf("the dataset is locked: run `zfs load-key %s` on its host as root. tarn unlocks it by itself if its passphrase is in %s, "+
+			"a file of mode 0600", shellQuote(d.Name), file)
+	}
+	return nil, fmt.Errorf("the share's encryption key is not on this host: %w", err)
+}
+
+// hasOwnKeyLocation reports whether ZFS can read the dataset's key from another place than the share's key file.
+func (w *Worker) hasOwnKeyLocation() bool {
+	at := w.s.f.ds.KeyLocation
+	return strings.Contains(at, "://") && (w.cfg.Keys == nil || at != "file://"+w.cfg.Keys.Path(w.cfg.ShareID))
+}
+
+// withKey calls use for each of the sources until it succeeds, and otherwise returns the first error.
+func (w *Worker) withKey(ctx context.Context, sources []string, use func(ctx context.Context, dataset, file string) error) (first error) {
+	for _, source := range sources {
+		err := use(ctx, w.l.dataset(), source)
+		if err == nil {
+			return nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
+}
+
 func (w *Worker) loadKey(ctx context.Context) error {
-	return w.cfg.Engine.LoadKey(ctx, w.l.dataset(), w.cfg.Keys.Path(w.cfg.ShareID))
+	sources, err := w.keySources()
+	return cmp.Or(err, w.withKey(ctx, sources, w.cfg.Engine.LoadKey))
+}
+
+// mount mounts the dataset. If ZFS refuses its loaded key as outdated, it unloads that. The rules then load the
+// present key, or say that it is missing.
+func (w *Worker) mount(ctx context.Context) error {
+	err := w.home().Mount(ctx, w.l.dataset())
+	if !w.s.a.GetEncrypted() || !zfs.RefusesKey(err) {
+		return err
+	}
+	if err := w.cfg.Engine.UnloadKey(ctx, w.l.dataset()); err != nil {
+		return fmt.Errorf("unload the key from before zfs change-key: %w", err)
+	}
+	w.log.Info("unloaded a key from before zfs change-key", "dataset", w.l.dataset())
+	if w.loadKey(ctx) != nil {
+		return err
+	}
+	return w.home().Mount(ctx, w.l.dataset())
 }

@@ -66,12 +66,13 @@ type Receiver interface {
 	DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, error)
 }
 
-// KeyLoader loads the key of a dataset from a file of 32 bytes. A key that is already loaded is not an
+// KeyLoader loads the key of a dataset from a file or from zfs.OwnKeyLocation. A key that is already loaded is not an
 // error. The error is zfs.ErrKey if the key is wrong.
 type KeyLoader interface {
 	LoadKey(ctx context.Context, dataset, file string) error
 	// CheckKey verifies the key in file without loading it. It also works while a key is loaded.
 	CheckKey(ctx context.Context, dataset, file string) error
+	UnloadKey(ctx context.Context, dataset string) error
 }
 
 // Engine is the storage of one host. zfstest.Host specifies the behavior of every method.
@@ -93,6 +94,8 @@ type Exporter interface {
 	Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error)
 	// Remove removes the export. When it returns nil, no client can reach the mountpoint.
 	Remove(ctx context.Context, mountpoint string) error
+	// Suspend is like Remove, but clients wait for the next Apply, if the server can make them.
+	Suspend(ctx context.Context, mountpoint string) error
 }
 
 // Lease is the right to serve writes.
@@ -110,6 +113,8 @@ type Keys interface {
 	Path(share string) string
 	// Check returns an error if a share's key file cannot be used.
 	Check(share string) error
+	// CheckText is Check for a passphrase or a key in hex.
+	CheckText(share string) error
 	// Make creates a share's key file unless it exists. When Make returns nil, the file is durable.
 	Make(share string) error
 }

@@ -151,7 +151,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 	ds, name := w.s.f.ds, w.l.dataset()
 	switch a.kind {
 	case doMount:
-		if err := w.home().Mount(ctx, name); err != nil {
+		if err := w.mount(ctx); err != nil {
 			return err
 		}
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false

@@ -24,10 +24,10 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	}
 	w.s.export = nil
 	if a.kind == doUnexport {
-		if err := w.unexport(ctx, mountpoint); err != nil {
+		if err := w.unexport(ctx, mountpoint, w.s.clientsWait()); err != nil {
 			return fmt.Errorf("remove export: %w", err)
 		}
-		w.s.export, w.paths, w.ruleErrs = &exportState{}, nil, nil
+		w.s.export, w.paths, w.ruleErrs = &exportState{waits: w.s.clientsWait()}, nil, nil
 		return nil
 	}
 	want := w.s.a.GetExports()
@@ -36,7 +36,7 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	}
 	if w.s.inPlace() && len(want.GetRules()) == 0 && !HasEndpoint(want) {
 		// Even an export without clients keeps the dataset busy, so that its user could not rename or destroy it.
-		if err := w.unexport(ctx, mountpoint); err != nil {
+		if err := w.unexport(ctx, mountpoint, false); err != nil {
 			return fmt.Errorf("remove export: %w", err)
 		}
 		w.paths, w.ruleErrs, w.s.export = nil, nil, &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
@@ -54,17 +54,37 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	return nil
 }
 
-// unexport removes the export at mountpoint, and the last export too if the mountpoint has changed
+// clientsWait reports whether this host is expected to serve the same data again, so that the end of an export makes
+// its clients wait. A promotion may yet be cancelled. A former owner that follows has outdated data.
+func (s *state) clientsWait() bool {
+	switch s.a.GetRole() {
+	case tarnv1.Role_ROLE_ACTIVE, tarnv1.Role_ROLE_FENCED:
+		return s.f.ds != nil && s.f.ds.Mountpoint != "" && !s.a.GetSeal()
+	case tarnv1.Role_ROLE_SECONDARY:
+		return s.f.ds != nil && s.f.ds.Mountpoint != "" && s.readable() && s.f.marks.role == roleReplica && s.forked() == nil && !s.modified
+	}
+	return false
+}
+
+// waitsInVain reports whether clients wait for an export that does not come back.
+func (s *state) waitsInVain() bool {
+	return s.export != nil && s.export.waits && !s.clientsWait() && s.f.moved == nil
+}
+
+// unexport removes or suspends the export at mountpoint. It removes the last export if the mountpoint has changed
 // since. An empty mountpoint (none or legacy in ZFS) has no export.
-func (w *Worker) unexport(ctx context.Context, mountpoint string) error {
+func (w *Worker) unexport(ctx context.Context, mountpoint string, suspend bool) error {
 	if w.shown != "" && w.shown != mountpoint {
 		if err := w.cfg.Exports.Remove(ctx, w.shown); err != nil {
 			return err
 		}
 	}
-	w.shown = ""
-	if mountpoint == "" {
+	switch w.shown = ""; {
+	case mountpoint == "":
 		return nil
+	case suspend:
+		w.shown = mountpoint
+		return w.cfg.Exports.Suspend(ctx, mountpoint)
 	}
 	return w.cfg.Exports.Remove(ctx, mountpoint)
 }

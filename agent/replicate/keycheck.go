@@ -32,6 +32,9 @@ func (w *Worker) untilKeyTry(now time.Time) time.Duration {
 	if w.s.a == nil || !w.s.a.GetEncrypted() || w.s.f.ds == nil || w.s.locked() || w.cfg.Keys == nil {
 		return keyRetryEvery
 	}
+	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && (w.s.export == nil || !w.s.export.active) {
+		return keyEvery // clients may be waiting, and checking a passphrase is slow on purpose
+	}
 	every := keyRetryEvery
 	if w.key.missing || w.key.misfit != nil || w.s.following() && w.key.head != w.s.f.versions.Newest().GUID {
 		every = keyEvery
@@ -51,12 +54,20 @@ func (w *Worker) tryKeyFile(ctx context.Context) {
 	}
 	before, newest, file := w.key, w.s.f.versions.Newest(), w.cfg.Keys.Path(w.cfg.ShareID)
 	w.key = keyFile{tried: time.Now(), head: newest.GUID}
-	info, err := os.Stat(file)
-	if w.key.missing = err != nil; w.key.missing {
+	var sources []string
+	if info, err := os.Stat(file); err == nil {
+		w.key.modified, sources = info.ModTime(), []string{file}
+	}
+	if w.hasOwnKeyLocation() {
+		sources = append(sources, zfs.OwnKeyLocation)
+	}
+	if w.key.missing = len(sources) == 0; w.key.missing {
 		return
 	}
-	w.key.modified = info.ModTime()
-	if err := w.cfg.Engine.CheckKey(ctx, w.l.dataset(), file); errors.Is(err, zfs.ErrKey) {
+	if err := w.withKey(ctx, sources, w.cfg.Engine.CheckKey); sources[0] == zfs.OwnKeyLocation && zfs.KeyIsUnread(err) {
+		w.key.missing = true // such as on a stick that is plugged in only for a boot
+		return
+	} else if errors.Is(err, zfs.ErrKey) {
 		w.key.misfit = err
 	} else if err != nil {
 		w.key.misfit = before.misfit // the check was inconclusive, so keep the last result
@@ -74,6 +85,13 @@ func (w *Worker) keyReport() *tarnv1.ReplicaError {
 		consequence = "the share will not be served after the next start of this host"
 	}
 	file := w.cfg.Keys.Path(w.cfg.ShareID)
+	if w.key.modified.IsZero() {
+		return &tarnv1.ReplicaError{
+			Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, Retrying: true,
+			Message: fmt.Sprintf("%s: its keylocation %s gives no key that fits. Put the share's present key there, or into %s; `zfs load-key -n %s` tries it",
+				consequence, w.s.f.ds.KeyLocation, file, shellQuote(w.l.dataset())),
+		}
+	}
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, Retrying: true,
 		Message: fmt.Sprintf("%s: the key file does not fit, as after `zfs change-key`. Put the share's present key into %s; `zfs load-key -n -L %s %s` tries it",

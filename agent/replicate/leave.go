@@ -75,6 +75,18 @@ func (l Leaving) InPlace() bool { return l.Dataset.Local(naming.MarkPlace) != ""
 // ShareID returns the share in the dataset's marks.
 func (l Leaving) ShareID() string { return marksOf(l.Dataset).share }
 
+// ReplicaID returns the replica in the dataset's marks.
+func (l Leaving) ReplicaID() string {
+	return strings.TrimPrefix(marksOf(l.Dataset).replica, naming.ReleasedPrefix)
+}
+
+// LosesExports reports whether the dataset had sharenfs or sharesmb before its adoption, and does not get them back.
+// Clients of the share would otherwise be served an outdated copy.
+func (l Leaving) LosesExports() bool {
+	before, _ := home.OriginalOf(l.Dataset) // GiveBack reports a damaged mark
+	return !l.Active && !l.AsBefore && before.Props[zfs.PropReadOnly] != on && len(before.Exports()) > 0
+}
+
 // Base returns the base dataset of the agent that had the replica, or "" if the dataset does not show it.
 func (l Leaving) Base() string {
 	pool, _, _ := strings.Cut(l.Dataset.Name, "/")
@@ -118,7 +130,7 @@ func GiveBack(ctx context.Context, e Engine, all []Leaving) (unmounted []error, 
 
 // worker returns a Worker that never runs, for the steps that leaving has in common with unmanaging.
 func (l Leaving) worker(e Engine) *Worker {
-	id := strings.TrimPrefix(marksOf(l.Dataset).replica, naming.ReleasedPrefix)
+	id := l.ReplicaID()
 	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, l: layout{replica: id}, log: slog.New(slog.DiscardHandler)}
 	if l.InPlace() {
 		w.l.place = l.Dataset.Name
@@ -156,6 +168,7 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 	if err != nil {
 		return err
 	}
+	wasCopy := d.Local(naming.MarkWas) != "" && to.Props[zfs.PropReadOnly] == on
 	if l.Name != d.Local(naming.MarkFrom) || l.Stays() && d.Mountpoint != to.Path { // it keeps its current mountpoint
 		now, err := home.ReadOriginal(ctx, e, d)
 		if err != nil {
@@ -171,6 +184,9 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 	switch {
 	case !l.Active:
 		to.Props[zfs.PropReadOnly] = on
+		if !wasCopy { // it may also inherit an export
+			to.Props[zfs.PropShareNFS], to.Props[zfs.PropShareSMB] = off, off
+		}
 	case to.Props[zfs.PropReadOnly] == on:
 		to.Props[zfs.PropReadOnly] = off
 	}

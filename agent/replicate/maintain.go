@@ -126,7 +126,7 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 		return false
 	}
 	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) || d.Quota != ds.Quota || d.RefQuota != ds.RefQuota ||
-		marksOf(d) != w.s.f.marks
+		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || marksOf(d) != w.s.f.marks
 }
 
 // prune updates the holds and destroys the snapshots that retention does not keep.

@@ -147,10 +147,10 @@ func (s *state) keyObstacle() unmanageable {
 	switch {
 	case f.keyRoot == "" && encrypted:
 		return unfitf("dataset %s is not encrypted, and the share's type asks for it (tarn:encryption): choose another type", f.ds.Name)
-	case f.keyRoot != "" && !encrypted:
-		return unfitf("dataset %s is encrypted: choose a share type with tarn:encryption", f.ds.Name)
 	case f.keyRoot != "" && f.keyRoot != f.ds.Name:
 		return unfitf("dataset %s inherits the key of %s: give it one of its own first (zfs change-key)", f.ds.Name, f.keyRoot)
+	case f.keyRoot != "" && !encrypted:
+		return unfitf("dataset %s is encrypted: choose a share type with tarn:encryption. `tarn replicate` without --type makes one", f.ds.Name)
 	case f.locked && !s.following():
 		return unfitf("the key of dataset %s is not loaded: load it first (zfs load-key)", f.ds.Name)
 	}

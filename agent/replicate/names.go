@@ -15,7 +15,7 @@ import (
 func Marks() []string {
 	return []string{naming.MarkShare, naming.MarkReplica, naming.MarkRole, naming.MarkEpoch, naming.MarkOp, naming.MarkPeers, naming.MarkSince, naming.MarkFrom, naming.MarkWas, naming.MarkBase, naming.MarkFlags, naming.MarkRoot,
 		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore,
-		naming.MarkFormer, naming.MarkQuotas, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred}
+		naming.MarkFormer, naming.MarkQuotas, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared}
 }
 
 // Values of tarn:role.

@@ -237,7 +237,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	case worst != nil:
 	case w.s.damage != nil:
 		return w.damageReport()
-	case w.key.misfit != nil:
+	case w.key.misfit != nil && w.s.f.ds != nil:
 		return w.keyReport()
 	default:
 		return cmp.Or(w.treeReport(), w.childReport(), w.propertiesReport())

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -192,7 +191,11 @@ func (w *Worker) refresh(ctx context.Context) error {
 
 // keyDue reports whether it is time to check if the key was loaded or unloaded by hand.
 func (w *Worker) keyDue(now time.Time) bool {
-	return w.s.a.GetEncrypted() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.keySeen) > keyCheck
+	every := keyCheck
+	if w.s.locked() && w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
+		every = keyEvery / 2 // each wake-up after keyEvery counts
+	}
+	return w.s.a.GetEncrypted() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.keySeen) > every
 }
 
 // lookForKey sets state.keyErr to the reason why a locked dataset's key cannot be loaded, or to nil.
@@ -205,16 +208,11 @@ func (w *Worker) lookForKey() {
 }
 
 func (w *Worker) keyTrouble() error {
-	switch {
-	case !w.s.locked():
+	if !w.s.locked() {
 		return nil
-	case w.cfg.Keys == nil:
-		return errNoKeys
 	}
-	if err := w.cfg.Keys.Check(w.cfg.ShareID); err != nil {
-		return fmt.Errorf("the share's encryption key is not on this host: %w", err)
-	}
-	return nil
+	_, err := w.keySources()
+	return err
 }
 
 // updateNeighbours updates the components that depend on the replica's role: the cadence that takes its

@@ -101,6 +101,22 @@ func (w *Worker) noteAssignment(a *tarnv1.Assignment) {
 	}
 }
 
+// HasCopied reports whether a secondary has said that it has the newest snapshot. If not, it is asked to
+// say that after its next pull. Any goroutine may call it.
+func (w *Worker) HasCopied(receiver string) bool {
+	t, _ := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if t.Head.GUID == 0 || slices.Contains(w.followers[receiver].have, t.Head.GUID) {
+		return true
+	}
+	if time.Since(w.recalled) > time.Second {
+		w.recalled = time.Now()
+		w.cfg.Board.CallRoll(w.cfg.ReplicaID)
+	}
+	return false
+}
+
 // rollCallEvery is how long the answers to a roll call count.
 const rollCallEvery = 2 * time.Minute
 

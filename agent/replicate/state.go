@@ -127,6 +127,7 @@ type exportState struct {
 	readOnly bool
 	at       string // the mountpoint
 	lapsed   bool   // the export may exist in part, and must be applied again
+	waits    bool   // it is not active, and its clients wait for it
 }
 
 // own reports whether the dataset has this replica's local marks.

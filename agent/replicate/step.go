@@ -14,6 +14,9 @@ func step(s *state) action {
 	if s.targetMustStop() && !s.backoff(doStopTarget) {
 		return do(doStopTarget)
 	}
+	if s.waitsInVain() && !s.backoff(doUnexport) {
+		return do(doUnexport)
+	}
 	if s.claimDue() && !s.backoff(doClaim) {
 		return do(doClaim)
 	}

@@ -160,6 +160,7 @@ type Worker struct {
 	listing   *propertyListing    // from SeeProperties, not processed yet
 	followers map[string]follower // by replica
 	hurry     time.Time           // when the running promotion began
+	recalled  time.Time           // when HasCopied last asked the secondaries
 
 	// Only the goroutine of Run uses the remaining fields.
 	s        state

@@ -112,6 +112,7 @@ type Server struct {
 	mu     sync.Mutex
 	steps  map[string]map[string]position // by source and receiving replica: not settled yet
 	writes map[string]writeSearch         // by dataset
+	polled map[string]time.Time           // by peer: when its last poll began
 }
 
 // NewServer checks cfg and returns a handler; it starts nothing.
@@ -130,7 +131,7 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), slots: make(chan struct{}, cfg.MaxStreams),
-		buffers: newBuffers(), steps: map[string]map[string]position{}, writes: map[string]writeSearch{},
+		buffers: newBuffers(), steps: map[string]map[string]position{}, writes: map[string]writeSearch{}, polled: map[string]time.Time{},
 	}
 	s.mux.HandleFunc("POST "+pathHeads, s.heads)
 	s.mux.HandleFunc("POST "+pathPull, s.pull)
@@ -159,8 +160,10 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, err)
 		return
 	}
+	s.notePoll(peer, begun)
 	a, ok := s.waitHeads(r.Context(), peer, req)
 	if !ok {
+		s.notePoll(peer, time.Time{})
 		return
 	}
 	knowsResync, knowsProperties := r.Header.Get(headerResync) != "", r.Header.Get(headerProperties) != ""
@@ -180,6 +183,19 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 	if _, err := w.Write(encode(a)); err != nil {
 		s.cfg.Logger.Debug("answer heads poll", "peer", peer, "err", err)
 	}
+}
+
+func (s *Server) notePoll(peer string, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.polled[peer] = at
+}
+
+// Listens reports whether a host polls for new snapshots at present.
+func (s *Server) Listens(peer string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.polled[peer]) < 3*maxPollWait
 }
 
 // waitHeads blocks until the peer's heads change or the poll times out. ok is false if the peer

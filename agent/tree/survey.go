@@ -56,12 +56,18 @@ type Input struct {
 	HasFiles func(zfs.Dataset) bool
 	// Excluded is called for each excluded dataset. It may be nil.
 	Excluded func(zfs.Dataset)
+	// Unspared is called for each volume that is not spared yet. It may be nil.
+	Unspared func(volume string)
 	// Predates reports whether a dataset was here before the group moved here. It may be nil.
 	Predates func(zfs.Dataset) bool
 }
 
 // Volume is a block device below the root, with its value of tarn:exclude.
-type Volume struct{ Name, Exclude string }
+type Volume struct {
+	Name, Exclude string
+	// Spared means that it has zfs.PropSpared.
+	Spared bool
+}
 
 type surveyor struct {
 	Input
@@ -92,6 +98,9 @@ func Survey(in Input) (survey *tarnv1.TreeSurvey, unseen []string) {
 		s.visit(d)
 	}
 	for _, v := range in.Volumes {
+		if !v.Spared && in.Unspared != nil {
+			in.Unspared(v.Name)
+		}
 		if !s.excludes(v.Name, v.Exclude) && !s.blocked[path.Dir(v.Name)] {
 			s.block(v.Name, "is a volume, which tarn does not copy", "")
 		}

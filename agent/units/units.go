@@ -106,7 +106,7 @@ func isActive(ctx context.Context, name string) bool {
 	return err == nil
 }
 
-// stopPatience is how long one call of Stop waits.
+// stopPatience is how long one call of Stop waits for bound units. It is short, because the caller has a lease to watch.
 const stopPatience = time.Second
 
 // Stop stops a replica's target with the units that are bound to it. It returns zfs.ErrBusy while they
@@ -121,12 +121,25 @@ func (t Targets) Stop(ctx context.Context, replica string) error {
 	}
 	waiting, cancel := context.WithTimeout(ctx, stopPatience)
 	defer cancel()
-	if _, err := systemctl(waiting, "stop", unit(instance)); waiting.Err() != nil { // systemd goes on without its client
-		return &zfs.Error{Op: "stop", Object: unit(instance), Class: zfs.ErrBusy, Text: "the units that are bound to it are still stopping"}
-	} else if err != nil {
+	_, err := systemctl(waiting, "stop", unit(instance))
+	if waiting.Err() != nil { // systemd goes on without its client
+		err = checkStopped(ctx, unit(instance))
+	}
+	if err != nil {
 		return err
 	}
 	return remove(filepath.Join(t.Dir, "."+replica))
+}
+
+// checkStopped returns zfs.ErrBusy unless a unit has stopped. It first asks for the stop again, because systemctl
+// may not have got that far on a slow machine.
+func checkStopped(ctx context.Context, name string) error {
+	_, err := systemctl(ctx, "stop", "--no-block", name)
+	state, unread := systemctl(ctx, "show", "--value", "--property=ActiveState", name)
+	if err = errors.Join(err, unread); err != nil || strings.TrimSpace(state) == "inactive" {
+		return err
+	}
+	return &zfs.Error{Op: "stop", Object: name, Class: zfs.ErrBusy, Text: "the units that are bound to it are still stopping"}
 }
 
 // Kill stops a replica's target, and kills all processes of the units that are bound to it.
@@ -194,7 +207,7 @@ func remove(link string) error {
 }
 
 // callPatience is the timeout of one run of systemctl.
-const callPatience = 20 * time.Second
+const callPatience = 2 * time.Minute
 
 func systemctl(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callPatience)

@@ -204,7 +204,7 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 			}
 		}
 		if c.checkLeading() == nil {
-			h.Extent = c.extent(v, share, r)
+			h.Extent, h.KeyMissing = c.extent(v, share, r), c.lacksKey(v, share, r)
 		}
 		if who.IsOperator() {
 			h.Host = r.GetHost()
@@ -212,6 +212,14 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 		all = append(all, h)
 	}
 	return all
+}
+
+// lacksKey reports whether the host of a replica has no key for it, or for a member of its group.
+func (c *core) lacksKey(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica) bool {
+	missing := func(s *tarnv1.Share) bool {
+		return extraspec.Encrypted(s.GetExtraSpecs()) && c.Soft.Observation(v.Beside(s, r).GetId(), time.Now()).GetKeyState() == tarnv1.KeyState_KEY_STATE_MISSING
+	}
+	return missing(share) || slices.ContainsFunc(v.MembersOf(share), missing)
 }
 
 // extent returns the extent of a replica's history. For a group, the states that wait include the members'.

@@ -295,7 +295,7 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 			peer := &tarnv1.Peer{ReplicaId: p.GetId(), HostId: p.GetHostId()}
 			if owner && p.GetShareId() == r.GetShareId() {
 				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), extraspec.Keep(f.share, p), p.GetHeadGuid()
-				if p.GetNoHistory() {
+				if peer.MayRest = raftfsm.MayBeAway(p); p.GetNoHistory() {
 					peer.HistorySince = p.GetCreatedAt()
 				}
 			}

@@ -18,7 +18,7 @@ import (
 )
 
 // relayTime is the timeout of a relayed request, including its body and its response.
-const relayTime = 2 * time.Minute
+const relayTime = longestInquiry + time.Minute
 
 // Headers that a control-plane node adds to a relayed request. They are ignored in requests from any
 // other caller.

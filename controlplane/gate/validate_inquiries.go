@@ -14,7 +14,7 @@ import (
 
 // Bounds of max_wait, the time that a caller waits for a host's answer.
 const (
-	longestInquiry  = 20 * time.Second
+	longestInquiry  = 5 * time.Minute
 	shortestInquiry = time.Second
 )
 

@@ -3,6 +3,7 @@ package workflow
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"path"
 	"slices"
@@ -19,10 +20,22 @@ import (
 // plan chooses the share's type, the existing copy and the copy's pool. It returns any obstacle as an
 // error.
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
+	plan, err := r.planWith(ctx, "")
+	if errors.Is(err, errOwnKey) {
+		return r.planWith(ctx, encryptedSuffix)
+	}
+	return plan, err
+}
+
+// errOwnKey means that the dataset needs one of the encrypted types.
+var errOwnKey = errors.New("the dataset has a key of its own")
+
+// planWith is plan for the default types whose names end in suffix.
+func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.ReplicatePlan, error) {
 	r.inPlace = keepsInPlace(r.from) && keepsInPlace(r.to)
-	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), ReplicatedType)}
+	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), ReplicatedType+suffix)}
 	if r.tree != nil {
-		plan.ShareType = cmp.Or(r.req.GetShareType(), TreeType)
+		plan.ShareType = cmp.Or(r.req.GetShareType(), TreeType+suffix)
 	}
 	t, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
 	counted := r.policy(t.GetExtraSpecs())
@@ -36,6 +49,9 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	}
 	r.findInto(ctx, ask)
 	plan.Preview, err = r.preview(ctx, ask)
+	if plan.GetPreview().GetFinding().GetKeyLocation() != "" && r.req.GetShareType()+suffix == "" {
+		return nil, errOwnKey
+	}
 	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {
 		return nil, refused("a host or a control-plane node cannot replicate a tree yet").next("upgrade tarn on both hosts and all control-plane nodes")
 	}
@@ -57,9 +73,12 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	if r.tree != nil {
 		r.tree.Container = found.GetContainer()
 	} else if r.req.GetShareType() == "" && !found.GetHasQuota() {
-		plan.ShareType = UnlimitedType
+		plan.ShareType = UnlimitedType + suffix
 	}
-	t, _ = r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}) // it may not exist yet
+	if t, err = r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}); err != nil { // it may not exist yet
+		t = &tarnv1.ShareType{ExtraSpecs: typeSpecs(plan.GetShareType())}
+	}
+	plan.NoQuota = strings.EqualFold(t.GetExtraSpecs()[extraspec.QuotaKey], "none")
 	plan.Keep, r.specs = r.policy(t.GetExtraSpecs()), r.historySpecs(t.GetExtraSpecs())
 	if plan.GetKeep() != counted { // the other type has another policy
 		ask.Share.ExtraSpecs[extraspec.KeepKey] = plan.GetKeep()

@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"context"
+	"strings"
 
 	"connectrpc.com/connect"
 
@@ -50,6 +51,9 @@ const (
 	TreeType       = "replicated-tree"
 )
 
+// encryptedSuffix follows those names for a dataset with a key of its own.
+const encryptedSuffix = "-encrypted"
+
 // EnsureShareType returns one of those types, and creates it if it does not exist.
 func EnsureShareType(ctx context.Context, api *client.Client, name string) (*tarnv1.ShareType, error) {
 	if t, err := api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: name}); connect.CodeOf(err) != connect.CodeNotFound {
@@ -61,6 +65,10 @@ func EnsureShareType(ctx context.Context, api *client.Client, name string) (*tar
 func typeSpecs(name string) map[string]string {
 	specs := map[string]string{
 		extraspec.ServersKey: "false", extraspec.SnapshotsKey: "true", extraspec.FromSnapshotKey: "true", extraspec.ReplicationTypeKey: "readable",
+	}
+	name, encrypted := strings.CutSuffix(name, encryptedSuffix)
+	if encrypted { // a clone cannot have a key of its own
+		specs[extraspec.EncryptionKey], specs[extraspec.FromSnapshotKey] = "on", "false"
 	}
 	if name != ReplicatedType {
 		specs[extraspec.QuotaKey] = "none"

@@ -237,7 +237,8 @@ func (noExports) Apply(context.Context, string, *tarnv1.Exports, bool) ([]*tarnv
 	return nil, nil, nil
 }
 
-func (noExports) Remove(context.Context, string) error { return nil }
+func (noExports) Remove(context.Context, string) error  { return nil }
+func (noExports) Suspend(context.Context, string) error { return nil }
 
 type logWriter struct {
 	t    *testing.T

@@ -311,6 +311,7 @@ func (nobody) Properties(context.Context, stream.Request) (stream.Properties, er
 func (nobody) Follow(*tarnv1.Source, func()) *stream.Following { return nil }
 func (nobody) Held(string, string, uint64) bool                { return false }
 func (nobody) Changed() <-chan struct{}                        { return nil }
+func (nobody) Suspend(context.Context, string) error           { return nil }
 func (nobody) Remove(context.Context, string) error            { return nil }
 func (nobody) Apply(context.Context, string, *tarnv1.Exports, bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	return nil, nil, nil

@@ -192,6 +192,8 @@ func (b *box) Apply(_ context.Context, _ string, _ *tarnv1.Exports, readOnly boo
 	return nil, nil, nil
 }
 
+func (b *box) Suspend(ctx context.Context, mountpoint string) error { return b.Remove(ctx, mountpoint) }
+
 func (b *box) Remove(context.Context, string) error {
 	if b.disk.exported == exportedNone {
 		return nil

@@ -204,3 +204,6 @@ func makeDirs(dir string) error {
 func (h *Host) CheckKey(ctx context.Context, name, file string) error {
 	return h.LoadKey(ctx, name, file)
 }
+
+// UnloadKey fails as LoadKey does.
+func (h *Host) UnloadKey(ctx context.Context, name string) error { return h.LoadKey(ctx, name, "") }

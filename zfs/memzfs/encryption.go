@@ -1,6 +1,7 @@
 package memzfs
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -56,7 +57,7 @@ func (h *Host) LoadKey(ctx context.Context, name, file string) error {
 		case d.secret.key != nil:
 			return nil
 		}
-		key, err := readKey(file)
+		key, err := readKey(d.keyFile(file))
 		if err != nil || fingerprint(key) != d.secret.fit {
 			return fail("load-key", name, zfs.ErrKey)
 		}
@@ -72,9 +73,30 @@ func (h *Host) CheckKey(ctx context.Context, name, file string) error {
 		if err != nil {
 			return err
 		}
-		if key, err := readKey(file); err != nil || d.secret == nil || fingerprint(key) != d.secret.root.secret.fit {
+		if key, err := readKey(d.keyFile(file)); err != nil || d.secret == nil || fingerprint(key) != d.secret.root.secret.fit {
 			return fail("check-key", name, zfs.ErrKey)
 		}
+		return nil
+	})
+}
+
+func (d *dataset) keyFile(file string) string {
+	return cmp.Or(file, strings.TrimPrefix(d.props[zfs.PropKeyLocation], "file://"))
+}
+
+// UnloadKey unloads the key of an encryption root.
+func (h *Host) UnloadKey(ctx context.Context, name string) error {
+	return h.do(ctx, "unload-key", name, func() error {
+		d, err := h.get("unload-key", name)
+		switch {
+		case err != nil:
+			return err
+		case d.secret == nil || d.secret.root != d:
+			return fail("unload-key", name, zfs.ErrInvalid)
+		case d.mounted:
+			return fail("unload-key", name, zfs.ErrBusy)
+		}
+		d.secret.key = nil
 		return nil
 	})
 }
@@ -112,6 +134,7 @@ func (d *dataset) locked() bool { return d.secret != nil && d.secret.root.secret
 func (d *dataset) showKey(out *zfs.Dataset) {
 	if d.secret != nil {
 		out.Encrypted, out.KeyLoaded, out.EncryptionRoot = true, !d.locked(), d.secret.root.name
+		out.KeyLocation, out.KeyFormat = cmp.Or(d.props[zfs.PropKeyLocation], "prompt"), "raw"
 	}
 }
 

@@ -195,3 +195,8 @@ func (f *Faulty) Written(ctx context.Context, dataset string) (map[zfs.GUID]int6
 func (f *Faulty) Compare(ctx context.Context, previous, next zfs.Version) (zfs.Change, error) {
 	return faultyGet(f, "Compare", func() (zfs.Change, error) { return f.host.Compare(ctx, previous, next) })
 }
+
+// UnloadKey calls the wrapped Host, subject to the injected faults.
+func (f *Faulty) UnloadKey(ctx context.Context, name string) error {
+	return f.do("UnloadKey", func() error { return f.host.UnloadKey(ctx, name) })
+}

@@ -62,11 +62,13 @@ type Host interface {
 	Bookmark(ctx context.Context, snapshot, bookmark string) error
 	DestroyBookmark(ctx context.Context, bookmark string) error
 
-	// LoadKey loads a dataset's key from a file of 32 bytes. It is idempotent. It returns ErrKey for a
+	// LoadKey loads a dataset's key from a file, or from zfs.OwnKeyLocation. It is idempotent. It returns ErrKey for a
 	// missing or wrong key, and ErrUnsupported if the engine has no encryption.
 	LoadKey(ctx context.Context, name, file string) error
 	// CheckKey tries a key file as LoadKey would, also while a key is loaded. It changes nothing.
 	CheckKey(ctx context.Context, name, file string) error
+	// UnloadKey unloads the key of a dataset that is not mounted. It is idempotent.
+	UnloadKey(ctx context.Context, name string) error
 
 	Clone(ctx context.Context, snapshot, name string, props map[string]string) error
 	Promote(ctx context.Context, name string) error

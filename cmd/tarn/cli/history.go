@@ -116,6 +116,17 @@ func historiesText(s *tarnv1.Share) string {
 	return strings.Join(lines, "\n")
 }
 
+// missingKeysText returns a line for each replica that cannot be served for lack of a key.
+func missingKeysText(s *tarnv1.Share) string {
+	var lines []string
+	for _, h := range s.GetHistories() {
+		if h.GetKeyMissing() {
+			lines = append(lines, display.PlaceAmong(h, s.GetHistories())+" has no key, and cannot serve the share; `tarn replica show "+h.GetReplicaId()+"` says more")
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
 func extentText(e *tarnv1.HistoryExtent) string {
 	if e.GetStates() == 0 {
 		return ""

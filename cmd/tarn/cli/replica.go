@@ -76,9 +76,12 @@ var replicaView = view[*tarnv1.Replica]{
 func keyText(o *tarnv1.ReplicaObservation) string {
 	switch o.GetKeyState() {
 	case tarnv1.KeyState_KEY_STATE_AVAILABLE:
+		if o.GetKeyFileMissing() {
+			return "loaded by hand: after a boot it needs `zfs load-key` again"
+		}
 		return "on the host"
 	case tarnv1.KeyState_KEY_STATE_MISSING:
-		return strings.TrimSpace("not on the host, or it does not fit: copy it there to promote " + o.GetKeyFile())
+		return strings.TrimSpace("not on the host, or it does not fit: to promote, run `zfs load-key` there, or copy it there " + o.GetKeyFile())
 	}
 	return ""
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -93,7 +94,13 @@ func (c *replicateCmd) check() error {
 }
 
 func (a *app) replicateDataset(ctx context.Context, req *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
-	return runWorkflow(ctx, a.api, a.api.Shares.ReplicateDataset, workflow.ReplicateDataset, req)
+	defer a.showWait("the hosts examine " + req.GetDataset())()
+	answer, err := runWorkflow(ctx, a.api, a.api.Shares.ReplicateDataset, workflow.ReplicateDataset, req)
+	if slices.ContainsFunc(client.Violations(err), func(v *tarnv1.FieldViolation) bool { return v.GetField() == "max_wait" }) {
+		req.MaxWait = durationpb.New(releasedMaxWait)
+		return runWorkflow(ctx, a.api, a.api.Shares.ReplicateDataset, workflow.ReplicateDataset, req)
+	}
+	return answer, err
 }
 
 // adopt prints the plan, asks for confirmation and starts the adoption of the dataset, unless it is a
@@ -111,7 +118,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	}
 	answer, err = a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
 		Dataset: c.Dataset, FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Allow: c.Allow, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths, Name: c.Name, ShareType: c.Type,
-		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, Recursive: c.Recursive, Exclude: c.Exclude, DryRun: true, MaxWait: durationpb.New(20 * time.Second),
+		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, Recursive: c.Recursive, Exclude: c.Exclude, DryRun: true, MaxWait: durationpb.New(planPatience),
 	})
 	if err != nil {
 		return nil, err
@@ -170,11 +177,15 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	fmt.Fprintf(w, "  %s\n", adoptionText(found))
 	if c.Recursive {
 		printTreePlan(w, found.GetTree())
-	} else if plan.GetShareType() == workflow.UnlimitedType {
+	} else if plan.GetNoQuota() || plan.GetShareType() == workflow.UnlimitedType {
 		fmt.Fprintln(w, "  it gets no quota")
 	} else {
 		fmt.Fprintf(w, "  its size is %d GiB\n", found.GetSizeGib())
+		if !found.GetHasQuota() {
+			fmt.Fprintln(w, "  that size becomes its quota; without --type, or with a type that has tarn:quota=none, it gets none")
+		}
 	}
+	printKeyPlan(w, req, p)
 	for _, name := range found.GetSwitchedOff() {
 		fmt.Fprintf(w, "  %s is switched off\n", name)
 	}
@@ -191,6 +202,23 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	if names := found.GetSuspendedProperties(); len(names) > 0 {
 		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage`\n", strings.Join(names, " and "))
 	}
+}
+
+// printKeyPlan says how the encrypted datasets are unlocked after a boot, and whether their copies can be served.
+func printKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, p *tarnv1.ManagePreview) {
+	at, there := p.GetFinding().GetKeyLocation(), p.GetCopy().GetKeyLocation()
+	switch {
+	case strings.Contains(at, "://"):
+		fmt.Fprintf(w, "  it is encrypted, and tarn loads its key from %s\n", command.Printable(at))
+	case at != "":
+		fmt.Fprintf(w, "  it is encrypted: after each boot its clients wait until you run `zfs load-key %s`\n", shellWord(req.GetDataset()))
+	}
+	if slices.ContainsFunc(p.GetFinding().GetTree().GetFound(), (*tarnv1.TreeDataset).GetEncrypted) {
+		fmt.Fprintln(w, "  its encrypted members keep their keylocation; one with prompt needs `zfs load-key` after each boot")
+	} else if at == "" || strings.Contains(there, "://") {
+		return
+	}
+	fmt.Fprintf(w, "  keys are not copied: %s cannot serve an encrypted copy until you load its key there, or set its keylocation\n", req.GetToHost())
 }
 
 // adoptionText describes the dataset's name and mount after its adoption.

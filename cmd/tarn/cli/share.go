@@ -67,6 +67,7 @@ var shareView = view[*tarnv1.Share]{
 		{"Path", (*tarnv1.Share).GetPath},
 		{"Has replicas", func(s *tarnv1.Share) string { return boolText(s.GetHasReplicas()) }},
 		{"History", historiesText},
+		{"Key", missingKeysText},
 		{"Access rules", func(s *tarnv1.Share) string { return enumText(s.GetAccessRulesStatus()) }},
 		{"Share network", (*tarnv1.Share).GetShareNetworkId},
 		{"Service address", func(s *tarnv1.Share) string { return s.GetServiceAddress().GetAddress() }},

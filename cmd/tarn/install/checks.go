@@ -49,7 +49,7 @@ func (f Finding) note() Finding {
 const (
 	moduleVersion = "/sys/module/zfs/version"
 	// toolTime is the timeout for the commands that the checks run.
-	toolTime = 30 * time.Second
+	toolTime = 2 * time.Minute
 	// SetClock is the fix for a clock that is not synchronised.
 	SetClock = "timedatectl set-ntp true"
 )

@@ -151,7 +151,7 @@ func checkOwner(dir, name string) Finding {
 
 // CheckReady checks a daemon's readiness through /readyz on its admin listener.
 func CheckReady(ctx context.Context, unit, admin string) Finding {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	var res *http.Response
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/readyz", nil)

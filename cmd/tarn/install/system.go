@@ -69,7 +69,7 @@ func output(ctx context.Context, limit time.Duration, name string, args ...strin
 
 // Systemctl runs systemctl with args.
 func Systemctl(ctx context.Context, args ...string) error {
-	_, err := output(ctx, 6*time.Minute, "systemctl", args...)
+	_, err := output(ctx, 15*time.Minute, "systemctl", args...)
 	return err
 }
 

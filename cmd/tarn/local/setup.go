@@ -210,7 +210,7 @@ func (c *SetupCmd) runStepsAndDoctor(ctx context.Context, a *App, steps []step) 
 	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err
 	}
-	return (&DoctorCmd{patience: 15 * time.Second}).Run(ctx, a)
+	return (&DoctorCmd{patience: 30 * time.Second}).Run(ctx, a)
 }
 
 func (c *SetupCmd) runSteps(ctx context.Context, a *App, steps []step) error {

@@ -186,8 +186,11 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 	if len(steps) == 0 {
 		return nil, nil
 	}
-	deadman := step{"let the dead-man know the pools", func(ctx context.Context) error { return install.Systemctl(ctx, "try-restart", "tarn-deadman.service") }}
-	return append(steps, deadman, a.startAgent()), nil
+	return append(steps, tellDeadman(), a.startAgent()), nil
+}
+
+func tellDeadman() step {
+	return step{"let the dead-man know the pools", func(ctx context.Context) error { return install.Systemctl(ctx, "try-restart", "tarn-deadman.service") }}
 }
 
 // move changes the advertised address of this machine's daemons and restarts them.

@@ -32,7 +32,8 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 		return err
 	}
 	ending := d.askToLeave(ctx, served)
-	if err := c.agreeToLeave(ctx, a, pools, ending); err != nil {
+	copies, err := c.agreeToLeave(ctx, a, pools, ending)
+	if err != nil {
 		return err
 	}
 	if d.agent != nil && !c.DryRun {
@@ -49,10 +50,12 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 			return err
 		}},
 		{"stop and disable tarn's units", install.StopAll},
+		{"remove the NFS exports", d.removeExports},
 		{"give the datasets back", func(ctx context.Context) error {
 			return withDeparture(ctx, pools, func(d *agent.Departure) error {
 				defer printBricks(a.Stdout, d)
-				d.Follow(ending)
+				d.KeepCopies(copies)
+				followLateMoves(a.Stdout, d, ending)
 				if err := d.Run(ctx); err != nil {
 					return err
 				}
@@ -62,6 +65,24 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 		}},
 		{"rename the configuration to *.left; `apt purge tarn` removes the rest", retireConfig},
 	})
+}
+
+// followLateMoves makes the datasets read-only whose shares have moved away since the plan, and says so.
+func followLateMoves(w io.Writer, d *agent.Departure, ended *tarnv1.LeaveResponse) {
+	planned := d.Copies()
+	d.Follow(ended)
+	for _, l := range d.Datasets {
+		if !l.Active && !planned[l.ReplicaID()] {
+			fmt.Fprintf(w, "%s becomes a read-only copy, since its share has moved to another server after the plan was made\n", l.Name)
+		}
+	}
+}
+
+func (d daemons) removeExports(ctx context.Context) error {
+	if d.agent == nil {
+		return nil
+	}
+	return d.agent.RemoveExports(ctx)
 }
 
 // askToLeave returns the cluster's plan for this host's shares, or nil if there is none.
@@ -113,10 +134,11 @@ func withDeparture(ctx context.Context, pools []string, use func(*agent.Departur
 }
 
 // agreeToLeave prints the plan and asks for confirmation. It fails while programs have files open in
-// the datasets.
-func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, ending *tarnv1.LeaveResponse) error {
-	err := withDeparture(ctx, pools, func(d *agent.Departure) error {
+// the datasets. copies are the replicas that the plan makes read-only.
+func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, ending *tarnv1.LeaveResponse) (copies map[string]bool, err error) {
+	err = withDeparture(ctx, pools, func(d *agent.Departure) error {
 		d.Follow(ending)
+		copies = d.Copies()
 		printDeparture(a.Stdout, d)
 		printEnding(a.Stdout, d, ending)
 		open, err := d.OpenBy(ctx)
@@ -127,9 +149,9 @@ func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, end
 		return err
 	})
 	if err != nil || c.DryRun {
-		return err
+		return copies, err
 	}
-	return a.Confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine.")
+	return copies, a.Confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine.")
 }
 
 func printDeparture(w io.Writer, d *agent.Departure) {
@@ -141,8 +163,13 @@ func printDeparture(w io.Writer, d *agent.Departure) {
 		case l.Active:
 			what = "writable"
 		}
-		if l.Dataset.Encrypted {
+		if l.LosesExports() {
+			what += "; its sharenfs and sharesmb stay off"
+		}
+		if strings.HasPrefix(l.Dataset.KeyLocation, "file://") {
 			what += "; it needs the key file that `zfs get keylocation` names, which a purge of tarn leaves in place"
+		} else if l.Dataset.Encrypted {
+			what += "; it needs `zfs load-key` after each boot"
 		}
 		if l.Name == l.Dataset.Name {
 			fmt.Fprintf(w, "%s stays at %s, %s\n", l.Name, cmp.Or(l.Dataset.Mountpoint, "no path"), what)
@@ -188,7 +215,7 @@ func printEnding(w io.Writer, d *agent.Departure, ending *tarnv1.LeaveResponse) 
 // leaveCluster removes this machine's node from the Raft configuration, so that the other nodes keep
 // their majority. A failure is only printed.
 func (a *App) leaveCluster(ctx context.Context, d daemons, ended *tarnv1.LeaveResponse) {
-	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	api, err := a.API.Client()
 	var s *tarnv1.ClusterStatus

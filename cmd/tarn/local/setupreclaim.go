@@ -43,12 +43,9 @@ func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
 		return c.runSteps(ctx, a, steps)
 	}
 	return c.runStepsAndDoctor(ctx, a, []step{
-		{"stop the agent", func(ctx context.Context) error {
-			return cmp.Or(install.Systemctl(ctx, "stop", install.AgentUnit), install.StopHelpers(ctx))
-		}},
 		steps[0],
 		{"rename pool " + former + " in " + install.AgentFile, func(context.Context) error { return install.RenamePool(install.AgentFile, former, pool) }},
-		a.startAgent(),
+		tellDeadman(), a.startAgent(), // a restart leaves the shares of the other pools served
 	})
 }
 

@@ -206,7 +206,7 @@ func (a *App) start(unit string, missing func(context.Context) string) step {
 		if err := install.Start(ctx, unit); err != nil {
 			return err
 		}
-		if err := a.API.AwaitReady(ctx, unit, 90*time.Second, missing); err != nil {
+		if err := a.API.AwaitReady(ctx, unit, 5*time.Minute, missing); err != nil {
 			return command.Fail(command.ExitFailure, "%w", err).Next("`tarn doctor` and `journalctl -e -u %s` say why; then repeat the command", unit)
 		}
 		return nil

@@ -1217,7 +1217,9 @@ type Peer struct {
 	// GUID of the peer's newest snapshot according to the Raft log; 0 if it has none.
 	HeadGuid uint64 `protobuf:"fixed64,262,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	// Where an off-site host calls this peer, which cannot call it.
-	Address       string `protobuf:"bytes,340,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,340,opt,name=address,proto3" json:"address,omitempty"`
+	// In the owner's assignment: the peer is an off-site or local copy, which pulls only at its own times.
+	MayRest       bool `protobuf:"varint,400,opt,name=may_rest,json=mayRest,proto3" json:"may_rest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1299,6 +1301,13 @@ func (x *Peer) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *Peer) GetMayRest() bool {
+	if x != nil {
+		return x.MayRest
+	}
+	return false
 }
 
 // CloneSource locates the snapshot from which a new share is created, on a pool of the same
@@ -4513,7 +4522,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x91\x02\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xad\x02\n" +
 	"\x04Peer\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
@@ -4522,7 +4531,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04keep\x18\x84\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12@\n" +
 	"\rhistory_since\x18\x85\x02 \x01(\v2\x1a.google.protobuf.TimestampR\fhistorySince\x12\x1c\n" +
 	"\thead_guid\x18\x86\x02 \x01(\x06R\bheadGuid\x12\x19\n" +
-	"\aaddress\x18\xd4\x02 \x01(\tR\aaddress\"\x82\x01\n" +
+	"\aaddress\x18\xd4\x02 \x01(\tR\aaddress\x12\x1a\n" +
+	"\bmay_rest\x18\x90\x03 \x01(\bR\amayRest\"\x82\x01\n" +
 	"\vCloneSource\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +

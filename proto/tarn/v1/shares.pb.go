@@ -998,7 +998,7 @@ func (x *ManageShareRequest) GetPruneEarlier() bool {
 type ManageSharePreviewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Share *ManageShareRequest    `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
-	// How long to wait for the hosts' answers; 1 s to 20 s, default 8 s.
+	// How long to wait for the hosts' answers; 1 s to 5 minutes, default 8 s.
 	MaxWait *durationpb.Duration `protobuf:"bytes,2,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	// A host on which to look for a copy of the dataset.
 	CopyHost string `protobuf:"bytes,240,opt,name=copy_host,json=copyHost,proto3" json:"copy_host,omitempty"`
@@ -1526,7 +1526,9 @@ type ReplicatePlan struct {
 	ShareType string `protobuf:"bytes,1,opt,name=share_type,json=shareType,proto3" json:"share_type,omitempty"`
 	Keep      string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	// The findings about the dataset and its existing copy.
-	Preview       *ManagePreview `protobuf:"bytes,3,opt,name=preview,proto3" json:"preview,omitempty"`
+	Preview *ManagePreview `protobuf:"bytes,3,opt,name=preview,proto3" json:"preview,omitempty"`
+	// The share's type sets no quota.
+	NoQuota       bool `protobuf:"varint,400,opt,name=no_quota,json=noQuota,proto3" json:"no_quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1580,6 +1582,13 @@ func (x *ReplicatePlan) GetPreview() *ManagePreview {
 		return x.Preview
 	}
 	return nil
+}
+
+func (x *ReplicatePlan) GetNoQuota() bool {
+	if x != nil {
+		return x.NoQuota
+	}
+	return false
 }
 
 type UnmanageShareRequest struct {
@@ -5944,7 +5953,7 @@ type GetShareRetentionRequest struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Policy to try instead of each replica's own, as in tarn:keep.
 	Keep *string `protobuf:"bytes,2,opt,name=keep,proto3,oneof" json:"keep,omitempty"`
-	// How long to wait for the hosts: 1 to 20 s, 0 for 8 s.
+	// How long to wait for the hosts: 1 s to 5 minutes, 0 for 8 s.
 	MaxWait *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	// keep stands for the share's policy: leave out the replicas that have their own.
 	OfShare       bool `protobuf:"varint,350,opt,name=of_share,json=ofShare,proto3" json:"of_share,omitempty"`
@@ -6181,7 +6190,7 @@ type GetShareHistoryRequest struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Set: only the newest state at or before this time. FAILED_PRECONDITION if there is none.
 	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
-	// How long to wait for the hosts: 1 to 20 s, 0 for 8 s.
+	// How long to wait for the hosts: 1 s to 5 minutes, 0 for 8 s.
 	MaxWait       *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6720,7 +6729,7 @@ type GetDivergentCopyRequest struct {
 	Guid  uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
 	// Selects the host if two hosts have a copy with this GUID.
 	HostId string `protobuf:"bytes,2,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
-	// How long to wait for the host: 1 to 20 s, 0 for 8 s.
+	// How long to wait for the host: 1 s to 5 minutes, 0 for 8 s.
 	MaxWait       *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7001,12 +7010,13 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
 	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
 	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
-	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"t\n" +
+	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"\x90\x01\n" +
 	"\rReplicatePlan\x12\x1d\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x120\n" +
-	"\apreview\x18\x03 \x01(\v2\x16.tarn.v1.ManagePreviewR\apreview\"B\n" +
+	"\apreview\x18\x03 \x01(\v2\x16.tarn.v1.ManagePreviewR\apreview\x12\x1a\n" +
+	"\bno_quota\x18\x90\x03 \x01(\bR\anoQuota\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +

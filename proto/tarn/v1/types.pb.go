@@ -2760,7 +2760,9 @@ type ReplicaHistory struct {
 	// Unset if the replica's host has not reported it.
 	Extent *HistoryExtent `protobuf:"bytes,5,opt,name=extent,proto3" json:"extent,omitempty"`
 	// The former policies that still protect states which keep does not.
-	FormerKeeps   []*FormerKeep `protobuf:"bytes,350,rep,name=former_keeps,json=formerKeeps,proto3" json:"former_keeps,omitempty"`
+	FormerKeeps []*FormerKeep `protobuf:"bytes,350,rep,name=former_keeps,json=formerKeeps,proto3" json:"former_keeps,omitempty"`
+	// The replica, or a member of its group there, is encrypted, and its host has no key that fits. So it cannot be served.
+	KeyMissing    bool `protobuf:"varint,400,opt,name=key_missing,json=keyMissing,proto3" json:"key_missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2835,6 +2837,13 @@ func (x *ReplicaHistory) GetFormerKeeps() []*FormerKeep {
 		return x.FormerKeeps
 	}
 	return nil
+}
+
+func (x *ReplicaHistory) GetKeyMissing() bool {
+	if x != nil {
+		return x.KeyMissing
+	}
+	return false
 }
 
 // HistoryExtent summarizes the snapshots of one replica.
@@ -6111,6 +6120,8 @@ type ManageFinding struct {
 	QuotaCount    int32    `protobuf:"varint,352,opt,name=quota_count,json=quotaCount,proto3" json:"quota_count,omitempty"`
 	// For an existing copy: the number of its datasets that were changed after their newest snapshot.
 	ModifiedCount int32 `protobuf:"varint,360,opt,name=modified_count,json=modifiedCount,proto3" json:"modified_count,omitempty"`
+	// The property keylocation of a dataset that is encrypted with a key of its own; otherwise empty.
+	KeyLocation   string `protobuf:"bytes,400,opt,name=key_location,json=keyLocation,proto3" json:"key_location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6311,6 +6322,13 @@ func (x *ManageFinding) GetModifiedCount() int32 {
 		return x.ModifiedCount
 	}
 	return 0
+}
+
+func (x *ManageFinding) GetKeyLocation() string {
+	if x != nil {
+		return x.KeyLocation
+	}
+	return ""
 }
 
 // BaseFinding describes how replication from a source to an existing copy would continue.
@@ -10158,7 +10176,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vShareOrigin\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x125\n" +
-	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\xed\x01\n" +
+	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\x8f\x02\n" +
 	"\x0eReplicaHistory\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12+\n" +
@@ -10166,7 +10184,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\tR\x04keep\x12.\n" +
 	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\x127\n" +
-	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\"\xb8\x01\n" +
+	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\x12 \n" +
+	"\vkey_missing\x18\x90\x03 \x01(\bR\n" +
+	"keyMissing\"\xb8\x01\n" +
 	"\rHistoryExtent\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06states\x18\x02 \x01(\x05R\x06states\x12\x14\n" +
@@ -10499,7 +10519,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xe7\x06\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\x8b\a\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -10529,7 +10549,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0equota_datasets\x18\xdf\x02 \x03(\tR\rquotaDatasets\x12 \n" +
 	"\vquota_count\x18\xe0\x02 \x01(\x05R\n" +
 	"quotaCount\x12&\n" +
-	"\x0emodified_count\x18\xe8\x02 \x01(\x05R\rmodifiedCountB\x15\n" +
+	"\x0emodified_count\x18\xe8\x02 \x01(\x05R\rmodifiedCount\x12\"\n" +
+	"\fkey_location\x18\x90\x03 \x01(\tR\vkeyLocationB\x15\n" +
 	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +

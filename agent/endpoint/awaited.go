@@ -1,0 +1,115 @@
+package endpoint
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"tarn/agent/export"
+	"tarn/internal/durable"
+)
+
+// awaited records the exports of each endpoint on disk, until they are removed. After a suspension or a boot, an
+// endpoint so knows the shares whose clients have to wait. Each endpoint has a directory, in which its server
+// records its clients, too. Safe for concurrent use.
+type awaited struct {
+	dir string // "" records nothing
+
+	mu  sync.Mutex
+	all map[string]map[string]export.Export // by endpoint id, and by fsid
+}
+
+const awaitedSuffix = ".export"
+
+func openAwaited(dir string) (*awaited, error) {
+	a := &awaited{dir: dir, all: map[string]map[string]export.Export{}}
+	if dir == "" {
+		return a, nil
+	}
+	files, _ := filepath.Glob(filepath.Join(dir, "*", "*"+awaitedSuffix)) // the pattern is valid
+	for _, file := range files {
+		var e export.Export
+		text, err := os.ReadFile(file)
+		if err = errors.Join(err, json.Unmarshal(text, &e)); err != nil {
+			return nil, fmt.Errorf("read %s: %w", file, err)
+		}
+		a.put(filepath.Base(filepath.Dir(file)), e)
+	}
+	return a, nil
+}
+
+func (a *awaited) put(id string, e export.Export) {
+	if a.all[id] == nil {
+		a.all[id] = map[string]export.Export{}
+	}
+	a.all[id][e.FSID] = e
+}
+
+// dirOf returns the directory of an endpoint, or "" if nothing is recorded.
+func (a *awaited) dirOf(id string) string {
+	if a.dir == "" {
+		return ""
+	}
+	return filepath.Join(a.dir, id)
+}
+
+// add records an export of an endpoint. Its fsid must be a UUID.
+func (a *awaited) add(id string, e export.Export) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if old, ok := a.all[id][e.FSID]; a.dir == "" || !isID(e.FSID) || ok && old.Mountpoint == e.Mountpoint && old.Source == e.Source {
+		return nil
+	}
+	text, err := json.Marshal(e)
+	if err = errors.Join(err, os.MkdirAll(a.dirOf(id), 0o700)); err == nil {
+		err = durable.Replace(filepath.Join(a.dirOf(id), e.FSID+awaitedSuffix), text)
+	}
+	if err != nil {
+		return fmt.Errorf("record export: %w", err)
+	}
+	a.put(id, e)
+	return nil
+}
+
+// drop forgets the exports for which gone returns true, and the clients of endpoints that have no export left.
+func (a *awaited) drop(gone func(id string, e export.Export) bool) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for id, exports := range a.all {
+		for fsid, e := range exports {
+			if !gone(id, e) {
+				continue
+			}
+			name := filepath.Join(a.dirOf(id), fsid+awaitedSuffix)
+			if len(exports) == 1 {
+				name = a.dirOf(id)
+			}
+			if err := os.RemoveAll(name); err != nil {
+				return fmt.Errorf("forget export: %w", err)
+			}
+			delete(exports, fsid)
+		}
+	}
+	maps.DeleteFunc(a.all, func(_ string, exports map[string]export.Export) bool { return len(exports) == 0 })
+	return nil
+}
+
+func (a *awaited) fsids(id string) []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Collect(maps.Keys(a.all[id]))
+}
+
+func (a *awaited) list() (all []export.Export) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, exports := range a.all {
+		all = slices.AppendSeq(all, maps.Values(exports))
+	}
+	return all
+}

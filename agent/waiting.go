@@ -1,0 +1,55 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"tarn/agent/export"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// dismissEvery is the interval at which the waiting exports are compared with changed assignments.
+const dismissEvery = 2 * time.Second
+
+// dismissClients gives the clients of waiting exports their error once the share has moved away or is deleted. A worker
+// does that, too, but there is none while the pool is missing, or after the replica has left. It runs until ctx ends.
+func (a *Agent) dismissClients(ctx context.Context) error {
+	for compared, failing := uint64(0), false; wait(ctx, dismissEvery) == nil; {
+		revision := a.workers.Revision()
+		if revision == compared && !failing || revision == 0 {
+			continue
+		}
+		err := a.dismissExcept(ctx, a.workers.assignments)
+		if err != nil && !failing && ctx.Err() == nil {
+			a.cfg.Logger.Warn("clients of a share that has left this host may still wait for it", "err", err)
+		}
+		compared, failing = revision, err != nil
+	}
+	return nil
+}
+
+// dismissExcept removes the waiting exports that none of the assignments may put back in force.
+func (a *Agent) dismissExcept(ctx context.Context, assignments func() []*tarnv1.Assignment) error {
+	all, err := a.exports.List(ctx)
+	current := assignments() // after the list, so that they cover all its exports
+	for _, e := range all {
+		if e.Waits && !slices.ContainsFunc(current, func(as *tarnv1.Assignment) bool { return a.cfg.servesAgain(as, e) }) {
+			err = errors.Join(err, a.exports.Dismiss(ctx, e.FSID))
+		}
+	}
+	return err
+}
+
+// servesAgain reports whether an assignment may put a waiting export back in force. A promotion may yet be cancelled.
+func (c Config) servesAgain(as *tarnv1.Assignment, e export.Export) bool {
+	same := as.GetExports().GetFsid() == e.FSID
+	switch as.GetRole() {
+	case tarnv1.Role_ROLE_ACTIVE, tarnv1.Role_ROLE_SECONDARY:
+		return same
+	case tarnv1.Role_ROLE_FENCED:
+		return same || c.dataset(as) == e.Source
+	}
+	return false
+}
