@@ -58,6 +58,10 @@ var suites = []suite{
 	chaos("chaos", step{skip: "TestWritable|TestChaosOfATree", args: "-chaos 5m -api 60s"}),
 	chaos("chaos-tree", step{run: "TestChaosOfATree", args: "-chaos 3m"}),
 	chaos("writable", step{run: "TestWritable"}),
+	servers("clients", "TestClientsWait"),
+	servers("witness", "TestWitness"),
+	servers("tree", "TestTree"),
+	servers("pools", "TestPools"),
 	{name: "random", fresh: true, steps: []step{
 		{name: "properties", packages: seeded, short: true, env: "RAPID_CHECKS=500", flags: "-p 3 -parallel 4"},
 		{name: "fuzz", command: "make fuzz FUZZTIME=5s"},
@@ -71,6 +75,10 @@ func onHost(name string, steps ...step) suite {
 func chaos(name string, s step) suite {
 	s.packages, s.env = "./test/chaos", "TARN_CHAOS=1"
 	return suite{name: name, installs: []string{"test", "chaos"}, fresh: true, steps: []step{s}}
+}
+
+func servers(row, test string) suite {
+	return suite{name: "servers-" + row, installs: []string{"kernel"}, steps: []step{{packages: "./test/servers", run: test, env: "TARN_SERVERS=1"}}}
 }
 
 // No step selects the tests that these expressions match.
@@ -93,16 +101,16 @@ var (
 var needs = map[string]string{
 	".":                       "",
 	"agent":                   "agent e2e",
-	"agent/endpoint":          "agent addresses kernel-addresses",
-	"agent/export":            "agent addresses kernel-exports kernel-6.1-exports",
+	"agent/endpoint":          "agent addresses kernel-addresses servers-witness",
+	"agent/export":            "agent addresses kernel-exports kernel-6.1-exports servers-clients",
 	"agent/gluster":           "agent writable kernel-writable kernel-writable-9",
 	"agent/home":              "agent zfs replicate install kernel-tree-helpers",
 	"agent/keys":              "agent kernel-encryption",
 	"agent/lease":             "agent chaos kernel-watchdog",
 	"agent/mirror":            "agent writable",
-	"agent/netns":             "agent addresses",
+	"agent/netns":             "agent addresses kernel-reset",
 	"agent/offsite":           "agent install kernel-trees",
-	"agent/place":             "agent replicate install",
+	"agent/place":             "agent replicate install servers-tree",
 	"agent/privsep":           "zfs install kernel-agent kernel-6.1-agent",
 	"agent/replicate":         "replicate crashes chaos kernel-replicate kernel-idle kernel-boot",
 	"agent/retention":         "agent zfs replicate random kernel-divergence",
@@ -119,6 +127,7 @@ var needs = map[string]string{
 	"controlplane/reconcile":  "race model random e2e chaos",
 	"controlplane/web":        "race clients",
 	"deploy":                  "install",
+	"deploy/systemd":          "install servers-clients",
 	"docs":                    "",
 	"docs/operate":            "e2e",
 	"docs/start":              "e2e install",
@@ -137,6 +146,7 @@ var needs = map[string]string{
 	"test/e2e":                "e2e clients",
 	"test/encryption":         "kernel-encryption",
 	"test/model":              "model",
+	"test/servers":            "servers-clients servers-witness servers-tree servers-pools",
 	"test/vm":                 "kernel-machine",
 	"test/vm/writable":        "kernel-writable",
 	"zfs":                     "zfs replicate kernel-conformance kernel-zfs",

@@ -1,0 +1,122 @@
+package servers
+
+import (
+	"strings"
+	"testing"
+
+	"tarn/internal/testenv"
+)
+
+const twoServers = "start/two-servers.md"
+
+// datasets makes a plain export, a dataset for a share, and a tree whose member has a passphrase in a file.
+const datasets = `zfs create -o sharenfs=rw=@192.0.2.0/24 tank/plain; zfs create tank/home; zfs create tank/srv; echo correcthorse >/root/phrase
+	zfs create -o encryption=on -o keyformat=passphrase -o pbkdf2iters=100000 -o keylocation=file:///root/phrase tank/srv/ann
+	chmod 1777 /tank/plain /tank/home /tank/srv/ann`
+
+const (
+	replicateHome = "tarn replicate tank/home --to s2 --allow 192.0.2.0/24"
+	allowTree     = "tarn allow-dataset -r tank/srv /tank/srv"
+	replicateTree = "tarn replicate -r tank/srv --to s2 --allow 192.0.2.0/24"
+)
+
+// giveAddresses gives both shares service addresses.
+func (s *site) giveAddresses() {
+	s.serviceAddresses()
+	s.address("home", "192.0.2.200")
+	s.address("srv", "192.0.2.201")
+	s.until(client, "showmount -e 192.0.2.200 && showmount -e 192.0.2.201")
+}
+
+// writePlain uses the plain export with NFSv4.2, on a machine that has no mount of a share. Those of one client wait together.
+const writePlain = "mount -t nfs -o vers=4.2 s1:/tank/plain /mnt; date >/mnt/from-s2; umount /mnt"
+
+// longerGrace gives an emulated server the time to boot before its clients have to have reclaimed their locks.
+const longerGrace = `printf '[nfsd]\ngrace-time=130\n' >/etc/nfs.conf.d/grace.conf`
+
+func (s *site) writeAll() *writers { return s.write(plain, share, member, movingShare, movingMember) }
+
+// TestClientsWait follows docs/start/two-servers.md with the last release, and upgrades it. The clients then go
+// through each event after which the same server has the same data.
+func TestClientsWait(t *testing.T) {
+	s := newSite(t, true)
+	s.step("setup", func() {
+		s.together(s1.boots(), s2.boots(), client.boots("nopool"))
+		s.together(s1.runs("cd released; "+install), s2.runs("cd released; "+install))
+		s.pair(twoServers)
+		s.sh(s1, datasets+"; "+longerGrace)
+	})
+	s.step("shares", func() { // the last release gives up on its plans now and then
+		s.until(s1, replicateHome)
+		s.sh(s2, allowTree)
+		s.until(s1, replicateTree)
+		s.giveAddresses()
+	})
+	s.step("upgrade", func() {
+		w := s.writeAll()
+		s.sh(s2, install)
+		s.sh(s1, install)
+		s.until(s1, "test $(grep -l mountpoint=/run /etc/exports.d/tarn-* | wc -l) = 3 && tarn check")
+		w.endWithLocks(s1)
+	})
+	s.step("stop", func() {
+		w := s.writeAll()
+		s.sh(s1, "systemctl stop tarn-agent tarn-helper tarn-deadman tarn-controlplane; ! systemctl is-failed tarn-agent && ! grep tank/[hs] /proc/mounts")
+		w.goOn("plain-3")
+		s.sh(s2, writePlain)
+		w.wait("share*", "member*")
+		s.sh(s1, "systemctl start tarn-controlplane tarn-agent")
+		w.end(s1)
+	})
+	s.step("reboot", func() {
+		w := s.writeAll()
+		s.do("reboot", string(s1))
+		w.endWithLocks(s1)
+	})
+	s.step("power cut", func() {
+		w := s.writeAll()
+		s.sh(s1, "sync")
+		s.do("off", string(s1))
+		s.do("on", string(s1))
+		w.endWithLocks(s1)
+	})
+	s.step("late pool and key", s.latePoolAndKey)
+	s.step("takeover", s.takeoverAfterShutdown)
+}
+
+// latePoolAndKey boots without the pool. After its import a member waits for a passphrase that is typed.
+func (s *site) latePoolAndKey() {
+	w := s.write(share, member, movingShare, movingMember)
+	s.sh(s1, "zfs set keylocation=prompt tank/srv/ann; zpool set cachefile=none tank; sync")
+	s.do("reboot", string(s1))
+	s.until(s1, "tarn status | grep 'zpool import tank'")
+	w.wait("share*", "member*")
+	s.sh(s1, "zpool import tank")
+	w.goOn("share-3", "share-address*") // the client has one NFSv4 state for the share and the member
+	s.until(s1, "tarn status | grep 'zfs load-key tank/srv/ann'")
+	w.wait("member*")
+	s.sh(s1, "zfs load-key tank/srv/ann </root/phrase; SECONDS=0; until mountpoint -q /tank/srv/ann; do test $SECONDS -le 15; sleep 0.5; done; echo $SECONDS s")
+	w.end(s1)
+	s.sh(s1, "zfs set keylocation=file:///root/phrase tank/srv/ann")
+}
+
+// takeoverAfterShutdown loses nothing. When the server is back, the clients of its own address get their error.
+func (s *site) takeoverAfterShutdown() {
+	for _, command := range []string{"tarn share show home", "tarn status", "tarn doctor"} {
+		s.types(s1, twoServers, command)
+	}
+	s.says(s.sh(s1, "tarn share show srv"), "s2 has no key")
+	s.sh(s2, "echo correcthorse | zfs load-key tank/srv/ann")
+	s.until(s1, "! tarn share show srv | grep 'has no key' && tarn check")
+	s.sh(s1, "date +%s%N >/tank/home/last; cp /tank/home/last /root; sync")
+	last := s.sh(s1, "cat /root/last")
+	s.do("halt", string(s1))
+	s.until(s2, "tarn takeover --s1-is-off")
+	if got := s.until(s2, "cat /tank/home/last"); strings.TrimSpace(got) != last {
+		testenv.Broken(s.t, "the last file has %q, and had %q", got, last)
+	}
+	s.do("on", string(s1))
+	s.until(client, "! timeout -s KILL 20 touch /mnt/share-3/after 2>/run/said && grep Stale /run/said")
+	s.until(s1, "tarn replica list --share home | grep 'in_sync.* s1@'")
+	s.types(s1, twoServers, "tarn replica promote home/s1 --wait")
+}
