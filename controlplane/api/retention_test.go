@@ -123,7 +123,7 @@ func (s *server) retentionRefuses(shareID string, req *tarnv1.GetShareRetentionR
 	bad := "1h:all,nonsense"
 	req.Keep = &bad
 	wantCode(t, second(op.Shares.GetShareRetention(t.Context(), req)), connect.CodeInvalidArgument)
-	req.Keep, req.MaxWait = nil, durationpb.New(time.Minute)
+	req.Keep, req.MaxWait = nil, durationpb.New(5*time.Minute+time.Second)
 	wantCode(t, second(op.Shares.GetShareRetention(t.Context(), req)), connect.CodeInvalidArgument)
 	req.MaxWait = durationpb.New(time.Second)
 	wantCode(t, second(s.Member("green").Shares.GetShareRetention(t.Context(), req)), connect.CodeNotFound)
