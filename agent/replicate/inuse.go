@@ -38,7 +38,9 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	use := &tarnv1.InUse{OpId: op, Stopping: stopping}
 	if w.s.mounted() && w.cfg.Users != nil {
 		var err error
-		if use.By, err = w.cfg.Users(ctx, w.s.f.ds.Mountpoint, stopping); err != nil {
+		if use.By, err = w.searchUsers(ctx, stopping); errors.Is(err, context.Canceled) {
+			return
+		} else if err != nil {
 			w.log.Warn("who has the share open is not known", "err", err)
 		}
 		if w.s.inTree() {
@@ -55,6 +57,19 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 		use.By = []string{unseenUser}
 	}
 	w.use, w.used = use, time.Now()
+}
+
+// searchUsers calls Config.Users until the replica gets another role. On a slow host the search can outlast the lease
+// of a replica that has been told to stop.
+func (w *Worker) searchUsers(ctx context.Context, stopping bool) ([]string, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w.mu.Lock()
+	if w.endSearch = cancel; w.assigned.GetRole() != w.s.a.GetRole() {
+		cancel()
+	}
+	w.mu.Unlock()
+	return w.cfg.Users(ctx, w.s.f.ds.Mountpoint, stopping)
 }
 
 // stuckOpen reports whether open files have blocked the unmount of a demotion for stopPatience.

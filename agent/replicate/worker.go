@@ -161,6 +161,7 @@ type Worker struct {
 	followers map[string]follower // by replica
 	hurry     time.Time           // when the running promotion began
 	recalled  time.Time           // when HasCopied last asked the secondaries
+	endSearch context.CancelFunc  // ends the search for the share's users
 
 	// Only the goroutine of Run uses the remaining fields.
 	s        state
@@ -287,6 +288,9 @@ func (w *Worker) Dataset() string { return w.l.dataset() }
 // Assign replaces the worker's assignment. It does not wait for the worker to act on it.
 func (w *Worker) Assign(a *tarnv1.Assignment) {
 	w.mu.Lock()
+	if w.endSearch != nil && a.GetRole() != w.assigned.GetRole() {
+		w.endSearch()
+	}
 	w.assigned = proto.CloneOf(a)
 	w.noteAssignment(a)
 	if w.view.pull != nil {

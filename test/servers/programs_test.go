@@ -9,14 +9,18 @@ import (
 
 const fromSyncoid = "start/from-syncoid.md"
 
+// slowStop gives an emulated server more than the usual minute to stop a share.
+const slowStop = " --quiesce-wait-time 10m"
+
 // TestTree follows docs/start/from-syncoid.md with a tree that has a database, a volume and an excluded dataset.
 func TestTree(t *testing.T) {
 	s := newSite(t, false)
+	s.step("install", s.installWithSSH)
 	s.step("setup", s.fromSyncoid)
 	s.step("database", s.bindDatabase)
 	s.step("promotion", func() {
 		s.sql(s1, "create table notes (note text); insert into notes values ('good')")
-		s.sh(s1, "zpool scrub tank; tarn group promote srv --to s2 --wait")
+		s.sh(s1, "zpool scrub tank; tarn group promote srv --to s2 --wait"+slowStop)
 		s.has(s2, "good")
 		s.sh(s1, "zfs get -H -o value readonly tank/srv | grep -x on; "+writeUncopied)
 		s.sh(s1, "zfs get -H -o value setuid,devices tank/srv/cache | uniq | grep -x on")
@@ -35,20 +39,23 @@ func TestTree(t *testing.T) {
 
 const writeUncopied = "dd if=/dev/zero of=/dev/zvol/tank/srv/vm bs=4k count=1 oflag=direct status=none; mountpoint /var/cache/srv; touch /var/cache/srv/file"
 
-func (s *site) fromSyncoid() {
+func (s *site) installWithSSH() {
 	s.together(s1.boots(), s2.boots())
 	key := s.sh(s1, `ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub`)
 	s.together(
 		s1.runs(install+`; for d in "" /web /db; do zfs create tank/srv$d; done; chown postgres: /tank/srv/db
 			cp -a /var/lib/postgresql/17/main /tank/srv/db; zfs snapshot -r tank/srv@autosnap_daily`),
 		s2.runs(install+"; zfs create tank/backup; mkdir -p /root/.ssh; echo '"+key+"' >/root/.ssh/authorized_keys; systemctl start ssh"))
-	s.sh(s1, `syncoid -r --quiet --no-sync-snap --sshoption=StrictHostKeyChecking=no tank/srv s2:tank/backup/srv
+}
+
+func (s *site) fromSyncoid() {
+	s.sh(s1, `syncoid -r --quiet --no-sync-snap --sshoption=StrictHostKeyChecking=no tank/srv root@s2:tank/backup/srv
 		zfs create -s -V 32M -o tarn:exclude=on tank/srv/vm; zfs create -o tarn:exclude=on -o mountpoint=/var/cache/srv tank/srv/cache`)
 	s.pair(fromSyncoid)
 	s.types(s2, fromSyncoid, "tarn allow-dataset -r tank/backup/srv /tank/srv")
 	s.says(s.types(s1, fromSyncoid, "tarn replicate -r tank/srv --to s2 --into tank/backup/srv"), "its group gets 2 members", "tank/backup/srv on s2 becomes its copy")
 	if strings.Contains(s.sh(s1, "tarn replica divergent list srv"), "tank/") {
-		s.types(s1, fromSyncoid, "tarn replica divergent purge srv --reason 'only mounted' --wait")
+		s.types(s1, fromSyncoid, "tarn replica divergent purge srv --reason 'only mounted' --wait", "srv")
 	}
 	s.until(s1, "tarn check")
 }
@@ -121,6 +128,6 @@ func (s *site) changeKey() {
 	s.until(s1, "zfs get -H -o value keystatus drawer/vault | grep -x available")
 	s.sh(s1, `head -c32 /dev/urandom >/root/key; zfs change-key tank/vault; echo two >>/tank/vault/file
 		tarn replica resync $(zfs get -H -o value tarn:replica drawer/vault) --wait`)
-	s.until(s1, "tarn replica promote $(zfs get -H -o value tarn:replica drawer/vault) --wait")
+	s.until(s1, "tarn replica promote $(zfs get -H -o value tarn:replica drawer/vault) --wait"+slowStop)
 	s.says(s.sh(s1, "cat $(zfs get -H -o value mountpoint drawer/vault)/file; journalctl -u tarn-agent | grep -o 'unloaded a key'"), "one\ntwo", "unloaded a key")
 }

@@ -135,12 +135,15 @@ func (s *site) sh(m machine, script string) string {
 	return out
 }
 
-// types runs a command that has to stand on a page of the manual.
-func (s *site) types(m machine, page, command string) string {
+// types runs a command that has to stand on a page of the manual, and answers its questions.
+func (s *site) types(m machine, page, command string, answers ...string) string {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, "docs", page))
 	if err != nil || !strings.Contains(string(text), "\n"+command+"\n") {
 		s.t.Errorf("docs/%s lacks the line %q: %v", page, command, err)
+	}
+	if len(answers) > 0 {
+		command = "printf '%s\\n' " + strings.Join(answers, " ") + " | " + command
 	}
 	return s.sh(m, strings.ReplaceAll(command, "TOKEN", s.token))
 }
