@@ -228,6 +228,9 @@ func (s *Store) mountOnce(ctx context.Context, r Record) error {
 	if err := s.mountBeneath(ctx, r, r.Nested || len(above) > 0, list); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(list[1:], func(d zfs.Dataset) bool { return d.Mounted }) {
+		unmountAlone(r.Dataset)
+	}
 	return s.cfg.Engine.Unmount(ctx, r.Dataset, false)
 }
 
@@ -259,11 +262,13 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 		}
 		return ""
 	})
+	spared := false
 	for _, m := range rest {
 		if err != nil || strings.Contains(m.Dataset, "@") { // a snapshot goes with its dataset
 			continue
 		}
 		if !within(m.Dir, r.mountpoint()) && s.isSpared(ctx, m.Dataset) {
+			spared = true
 			continue
 		}
 		// ZFS cannot unmount a legacy mount, which is in the way only inside the member.
@@ -272,6 +277,9 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 				err = nil
 			}
 		}
+	}
+	if err == nil && spared {
+		unmountAlone(r.Dataset)
 	}
 	return err
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -96,6 +98,17 @@ func (r Record) before(prop string, ignoreWas zfs.Property) string {
 func (s *Store) isSpared(ctx context.Context, dataset string) bool {
 	got, _ := s.cfg.Engine.Get(ctx, dataset, zfs.PropSpared) // one that cannot be read is treated like the tree
 	return isOwn(got[zfs.PropSpared]) || got[zfs.PropSpared].Source == zfs.SourceInherited
+}
+
+// unmountAlone unmounts a dataset ahead of zfs unmount, which on the kernel's ZFS would also unmount the datasets
+// below it, wherever they are mounted.
+func unmountAlone(dataset string) {
+	if !zfs.KernelModule() {
+		return
+	}
+	for _, dir := range zfs.MountedAt(dataset) {
+		_ = unix.Unmount(dir, unix.UMOUNT_NOFOLLOW) // zfs unmount reports a failure
+	}
 }
 
 // EndSparing undoes Spare for the listed file systems, of which the first contains the others, and for the volumes
