@@ -17,11 +17,17 @@ func TestExcludedDatasetKeepsItsPropertiesUnlessItIsInTheTree(t *testing.T) {
 		e.Create(ctx, root+"/outside", map[string]string{zfs.PropMountpoint: pool.Dir + "/cache"}, false),
 		s.Claim(ctx, Place{Replica: "r", Dataset: root, Path: pool.Dir + "/srv", Tree: "t"}))
 	for name, want := range map[string]bool{root + "/inside": false, root + "/outside": true, stranger: false} {
-		must(t, s.Do(ctx, Spare, Place{Replica: "r", Dataset: name, Tree: "t"}))
+		must(t, s.Do(ctx, Spare, Place{Dataset: name, Tree: "t"}))
 		got, err := e.Get(ctx, name, zfs.PropReadOnly)
 		if err != nil || s.isSpared(ctx, name) != want || isOwn(got[zfs.PropReadOnly]) != want || got[zfs.PropReadOnly].Value != "off" {
 			t.Errorf("%s has %v: %v", name, got, err)
 		}
+	}
+
+	must(t, e.Mount(ctx, root), e.Mount(ctx, root+"/inside"), e.Mount(ctx, root+"/outside"))
+	must(t, s.Do(ctx, Clear, Place{Replica: "r"}), e.Unmount(ctx, root, false), s.Do(ctx, Replay, Place{Replica: "r"}))
+	if len(zfs.MountedAt(root+"/outside")) != 1 || len(zfs.MountedAt(root+"/inside"))+len(zfs.MountedAt(root)) > 0 {
+		t.Errorf("mounted are %v", zfs.Mounts())
 	}
 
 	must(t, s.Release(ctx, "r"))
