@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/gate"
@@ -23,8 +25,11 @@ import (
 // hosts.
 type finder func() (*history, error)
 
+// finderPatience is how long a finder waits for a slow host.
+const finderPatience = 30 * time.Second
+
 func (c *core) finder(ctx context.Context, shareID string, at *timestamppb.Timestamp) finder {
-	return sync.OnceValues(func() (*history, error) { return c.askHistory(ctx, shareID, at, nil, false) })
+	return sync.OnceValues(func() (*history, error) { return c.askHistory(ctx, shareID, at, durationpb.New(finderPatience), false) })
 }
 
 func (find finder) state() (*history, *tarnv1.HistoryState, error) {

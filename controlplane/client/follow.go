@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
@@ -290,11 +291,17 @@ func answeredByAny(req connect.AnyRequest) bool {
 	return ok && stale.GetConsistency() == tarnv1.Consistency_CONSISTENCY_STALE
 }
 
+// pastWait is how long the server may ask hosts for a past state. For a group it asks four times.
+const pastWait = 2 * time.Minute
+
 // pollWait returns how long the server may delay its response.
 func pollWait(msg any) time.Duration {
 	// Long polls have max_wait, and so do queries that the server forwards to hosts.
 	if held, ok := msg.(interface{ GetMaxWait() *durationpb.Duration }); ok {
 		return held.GetMaxWait().AsDuration()
+	}
+	if past, ok := msg.(interface{ GetAt() *timestamppb.Timestamp }); ok && past.GetAt() != nil {
+		return pastWait
 	}
 	return 0
 }
