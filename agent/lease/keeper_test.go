@@ -230,8 +230,9 @@ func TestLossIsAnnouncedAtTheMargin(t *testing.T) {
 		if now := w.now(); now < last-margin || now >= last {
 			t.Errorf("announced %v before the deadline, want %v", last-now, margin)
 		}
+		regained := w.Changed("a") // first, because a renewal is due at this very instant
 		w.leader.set(func(l *leader) { l.err = nil })
-		<-w.Changed("a")
+		<-regained
 		w.expect(t, "a", 1, true, "once the leader is back")
 	})
 }
@@ -439,9 +440,9 @@ func TestChangeWakesItsReplicaAlone(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.Want([]Share{share("a", 1)})
 		w.expect(t, "a", 1, true, "at first")
-		old, other := w.Changed("a"), w.Changed("copy")
+		old, other, gained := w.Changed("a"), w.Changed("copy"), w.Changed("b")
 		w.Want([]Share{share("a", 1), share("b", 1)})
-		<-w.Changed("b")
+		<-gained
 		w.expect(t, "b", 1, true, "the new one")
 		select {
 		case <-old:
