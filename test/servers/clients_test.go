@@ -36,15 +36,26 @@ const longerGrace = `printf '[nfsd]\ngrace-time=130\n' >/etc/nfs.conf.d/grace.co
 
 func (s *site) writeAll() *writers { return s.write(plain, share, member, movingShare, movingMember) }
 
-// TestClientsWait follows docs/start/two-servers.md with the last release, and upgrades it. The clients then go
-// through each event after which the same server has the same data.
-func TestClientsWait(t *testing.T) {
+// setUp follows docs/start/two-servers.md for a share and a tree.
+func (s *site) setUp() {
+	s.together(s1.boots(), s2.boots(), client.boots("nopool"))
+	s.together(s1.runs(install), s2.runs(install))
+	s.pair(twoServers)
+	s.sh(s1, datasets+"; "+longerGrace)
+	s.types(s1, twoServers, replicateHome)
+	s.sh(s2, allowTree)
+	s.sh(s1, replicateTree)
+	s.giveAddresses()
+}
+
+// TestUpgrade sets up the last release, and upgrades it under its clients. A takeover follows.
+func TestUpgrade(t *testing.T) {
 	s := newSite(t, true)
 	s.step("setup", func() {
 		s.together(s1.boots(), s2.boots(), client.boots("nopool"))
 		s.together(s1.runs("cd released; "+install), s2.runs("cd released; "+install))
 		s.pair(twoServers)
-		s.sh(s1, datasets+"; "+longerGrace)
+		s.sh(s1, datasets)
 	})
 	s.step("shares", func() { // the last release gives up on its plans now and then
 		s.until(s1, replicateHome)
@@ -59,6 +70,13 @@ func TestClientsWait(t *testing.T) {
 		s.until(s1, "test $(grep -l mountpoint=/run /etc/exports.d/tarn-* | wc -l) = 3 && tarn check")
 		w.endWithLocks(s1)
 	})
+	s.step("takeover", s.takeoverAfterShutdown)
+}
+
+// TestClientsWait takes the clients through each event after which the same server has the same data.
+func TestClientsWait(t *testing.T) {
+	s := newSite(t, false)
+	s.step("setup", s.setUp)
 	s.step("stop", func() {
 		w := s.writeAll()
 		s.sh(s1, "systemctl stop tarn-agent tarn-helper tarn-deadman tarn-controlplane; ! systemctl is-failed tarn-agent && ! grep tank/[hs] /proc/mounts")
@@ -66,7 +84,7 @@ func TestClientsWait(t *testing.T) {
 		s.sh(s2, writePlain)
 		w.wait("share*", "member*")
 		s.sh(s1, "systemctl start tarn-controlplane tarn-agent")
-		w.end(s1)
+		w.endWithLocksOf(s1, movingShare, movingMember)
 	})
 	s.step("reboot", func() {
 		w := s.writeAll()
@@ -81,7 +99,6 @@ func TestClientsWait(t *testing.T) {
 		w.endWithLocks(s1)
 	})
 	s.step("late pool and key", s.latePoolAndKey)
-	s.step("takeover", s.takeoverAfterShutdown)
 }
 
 // latePoolAndKey boots without the pool. After its import a member waits for a passphrase that is typed.
@@ -96,8 +113,7 @@ func (s *site) latePoolAndKey() {
 	s.until(s1, "tarn status | grep 'zfs load-key tank/srv/ann'")
 	w.wait("member*")
 	s.sh(s1, "zfs load-key tank/srv/ann </root/phrase; SECONDS=0; until mountpoint -q /tank/srv/ann; do test $SECONDS -le 15; sleep 0.5; done; echo $SECONDS s")
-	w.end(s1)
-	s.sh(s1, "zfs set keylocation=file:///root/phrase tank/srv/ann")
+	w.endWithLocksOf(s1, movingShare)
 }
 
 // takeoverAfterShutdown loses nothing. When the server is back, the clients of its own address get their error.
@@ -116,7 +132,7 @@ func (s *site) takeoverAfterShutdown() {
 		testenv.Broken(s.t, "the last file has %q, and had %q", got, last)
 	}
 	s.do("on", string(s1))
-	s.until(client, "! timeout -s KILL 20 touch /mnt/share-3/after 2>/run/said && grep Stale /run/said")
+	s.isStale("/mnt/share-3")
 	s.until(s1, "tarn replica list --share home | grep 'in_sync.* s1@'")
 	s.types(s1, twoServers, "tarn replica promote home/s1 --wait")
 }

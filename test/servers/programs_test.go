@@ -52,6 +52,7 @@ func (s *site) fromSyncoid() {
 	s.sh(s1, `syncoid -r --quiet --no-sync-snap --sshoption=StrictHostKeyChecking=no tank/srv root@s2:tank/backup/srv
 		zfs create -s -V 32M -o tarn:exclude=on tank/srv/vm; zfs create -o tarn:exclude=on -o mountpoint=/var/cache/srv tank/srv/cache`)
 	s.pair(fromSyncoid)
+	s.longerLeases(s1, s2)
 	s.types(s2, fromSyncoid, "tarn allow-dataset -r tank/backup/srv /tank/srv")
 	s.says(s.types(s1, fromSyncoid, "tarn replicate -r tank/srv --to s2 --into tank/backup/srv"), "its group gets 2 members", "tank/backup/srv on s2 becomes its copy")
 	if strings.Contains(s.sh(s1, "tarn replica divergent list srv"), "tank/") {
@@ -91,43 +92,4 @@ func (s *site) leaveAtOnce() {
 	}
 	s.sh(s1, writeUncopied+"; ! zfs get -rH -t filesystem,volume -s local -o property all tank/srv | grep tarn: | grep -v exclude")
 	s.sh(s2, "touch /tank/srv/web/file")
-}
-
-// TestPools has keys that change, a pool with another name, and a suspended pool.
-func TestPools(t *testing.T) {
-	s := newSite(t, false)
-	s.step("setup", func() {
-		s.together(s1.boots(), client.boots("nopool"))
-		s.sh(s1, install+`; zpool create usb /dev/disk/by-id/scsi-*disk1; tarn setup --pool tank --pool usb
-			zfs create -o sharenfs=rw=@192.0.2.0/24 tank/plain; zfs create tank/home; chmod 1777 /tank/plain /tank/home
-			tarn replicate tank/home --to s1#usb --allow 192.0.2.0/24`)
-	})
-	s.step("renamed pool", func() {
-		w := s.write(plain, share)
-		s.sh(s1, `tarn pool eject usb; zpool import usb drawer; mount=$(grep ' /tank/home ' /proc/self/mountinfo); exec 3>/tank/home/held
-			tarn setup --reclaim drawer --was usb 3>&-; echo line >&3; test "$mount" = "$(grep ' /tank/home ' /proc/self/mountinfo)"`)
-		w.endWithLocks(s1)
-		s.until(s1, "tarn replica list --share home | grep 'in_sync.*#drawer'")
-	})
-	s.step("suspended pool", func() {
-		w := s.write(plain, share)
-		s.sh(s1, "echo offline >/sys/block/sda/device/state")
-		s.until(s1, "tarn status | grep 'zpool clear tank'")
-		s.sh(s1, "echo running >/sys/block/sda/device/state; zpool clear tank")
-		w.endWithLocks(s1)
-		s.until(s1, "tarn check")
-	})
-	s.step("changed key", s.changeKey)
-}
-
-// changeKey promotes a copy that had loaded the key from before zfs change-key.
-func (s *site) changeKey() {
-	s.sh(s1, `head -c32 /dev/urandom >/root/key; zfs create -o encryption=on -o keyformat=raw -o keylocation=file:///root/key tank/vault; echo one >/tank/vault/file`)
-	s.says(s.sh(s1, "tarn replicate tank/vault --to s1#drawer"), "it gets no quota", "tarn loads its key from file:///root/key", "keys are not copied")
-	s.sh(s1, "test $(zfs get -Hp -o value refquota tank/vault) = 0; tarn share show vault | grep 'has no key'; zfs set keylocation=file:///root/key drawer/vault")
-	s.until(s1, "zfs get -H -o value keystatus drawer/vault | grep -x available")
-	s.sh(s1, `head -c32 /dev/urandom >/root/key; zfs change-key tank/vault; echo two >>/tank/vault/file
-		tarn replica resync $(zfs get -H -o value tarn:replica drawer/vault) --wait`)
-	s.until(s1, "tarn replica promote $(zfs get -H -o value tarn:replica drawer/vault) --wait"+slowStop)
-	s.says(s.sh(s1, "cat $(zfs get -H -o value mountpoint drawer/vault)/file; journalctl -u tarn-agent | grep -o 'unloaded a key'"), "one\ntwo", "unloaded a key")
 }

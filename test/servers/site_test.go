@@ -28,11 +28,12 @@ const (
 	patience = 6 * time.Minute
 )
 
-// site is machines on one switch. Its subtests run one after the other, and stop at the first failure.
+// site is machines on one switch. Its subtests run one after the other, and stop at the first fatal error.
 type site struct {
 	t             *testing.T
 	dir, packages string
 	token         string // that was printed last
+	halted        bool   // a step has not reached its end
 }
 
 func newSite(t *testing.T, withRelease bool) *site {
@@ -67,17 +68,29 @@ func buildPackages(t *testing.T, withRelease bool) string {
 	return dir
 }
 
-// step runs a subtest, unless an earlier one has failed.
+// step runs a subtest, unless an earlier one has not reached its end.
 func (s *site) step(name string, run func()) {
 	parent := s.t
-	if parent.Failed() {
+	if s.halted {
 		return
 	}
 	parent.Run(name, func(t *testing.T) {
-		s.t = t
-		t.Cleanup(func() { s.t = parent })
+		s.t, s.halted = t, true
+		t.Cleanup(func() { s.t = parent; s.logJournals(t) })
 		run()
+		s.halted = false
 	})
+}
+
+// logJournals shows the last messages of the machines if a test has failed.
+func (s *site) logJournals(t *testing.T) {
+	if !t.Failed() {
+		return
+	}
+	for _, m := range []machine{s1, s2, client} {
+		out, _ := s.machines(context.Background(), m.runs("dmesg -T | tail -n 15; journalctl -b -n 120 -o short-iso -u 'tarn-*' -u 'nfs-*'")...)
+		t.Logf("the journal of %s:\n%s", m, out)
+	}
 }
 
 func (s *site) machines(ctx context.Context, args ...string) (string, error) {
@@ -169,6 +182,19 @@ func (s *site) pair(page string) {
 	s.t.Helper()
 	s.types(s1, page, "tarn setup --pool tank")
 	s.types(s2, page, "tarn setup --join TOKEN --pool tank")
+}
+
+// longerLeases gives emulated servers the time to stop a share before their dead-men do.
+func (s *site) longerLeases(servers ...machine) {
+	s.t.Helper()
+	for _, m := range servers {
+		s.sh(m, `sed -i 's/^duration = "20s"/duration = "90s"/; s/^wait = "25s"/wait = "95s"/' /etc/tarn/{controlplane,agent}.toml
+			systemctl restart tarn-controlplane`)
+	}
+	for _, m := range servers {
+		s.sh(m, "systemctl restart tarn-agent")
+	}
+	s.until(servers[0], "tarn check")
 }
 
 // install is the command that installs the package. Indexing the manual pages would take longer.

@@ -6,18 +6,9 @@ import "testing"
 func TestWitness(t *testing.T) {
 	const page = "start/install.md"
 	s := newSite(t, false)
-	s.step("setup", func() {
-		s.together(s1.boots(), s2.boots(), client.boots("nopool"))
-		s.together(s1.runs(install), s2.runs(install), client.runs(install))
-		s.pair(twoServers)
-		s.sh(s1, datasets)
-		s.types(s1, twoServers, replicateHome)
-		s.sh(s2, allowTree)
-		s.sh(s1, replicateTree)
-		s.giveAddresses()
-	})
+	s.step("setup", s.setUp)
 	s.step("witness", func() {
-		s.sh(client, "test -e /usr/bin/tarn || { "+install+"; }")
+		s.sh(client, install)
 		s.types(s1, page, "tarn setup --invite")
 		s.types(client, page, "tarn setup --join TOKEN --witness")
 		s.until(s1, "tarn check && test -z \"$(ls /var/lib/tarn-agent/rights)\"")
@@ -30,7 +21,7 @@ func TestWitness(t *testing.T) {
 		s.sh(s2, writePlain)
 		w.wait("share*", "member*")
 		s.together(s2.runs("systemctl start tarn-controlplane"), client.runs("systemctl start tarn-controlplane"))
-		w.end(s1)
+		w.endWithLocksOf(s1, movingShare, movingMember)
 	})
 	s.step("dead agent", func() {
 		w := s.writeAll()

@@ -129,6 +129,23 @@ func (w *writers) endWithLocks(on machine) {
 	}
 }
 
+// endWithLocksOf is end for an event through which the NFSv4 locks of some exports have to last.
+func (w *writers) endWithLocksOf(on machine, exports ...export) {
+	w.t.Helper()
+	unlocked := w.end(on)
+	for _, e := range exports {
+		if name := e.writer("4.2"); slices.Contains(unlocked, name) {
+			w.t.Errorf("%s has lost its lock", name)
+		}
+	}
+}
+
+// isStale waits until a mount of the client gives its error.
+func (s *site) isStale(dir string) {
+	s.t.Helper()
+	s.until(client, "! timeout -s KILL 20 touch "+dir+"/after 2>/run/said && grep Stale /run/said")
+}
+
 // quiet is sh without a line in the log.
 func (s *site) quiet(m machine, script string) string {
 	s.t.Helper()
