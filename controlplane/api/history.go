@@ -214,12 +214,13 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 	return all
 }
 
-// lacksKey reports whether the host of a replica has no key for it, or for a member of its group.
+// lacksKey reports whether the host of a replica has no key for it, or for a member of its group. An off-site
+// host needs none.
 func (c *core) lacksKey(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica) bool {
 	missing := func(s *tarnv1.Share) bool {
 		return extraspec.Encrypted(s.GetExtraSpecs()) && c.Soft.Observation(v.Beside(s, r).GetId(), time.Now()).GetKeyState() == tarnv1.KeyState_KEY_STATE_MISSING
 	}
-	return missing(share) || slices.ContainsFunc(v.MembersOf(share), missing)
+	return !raftfsm.IsOffsite(r) && (missing(share) || slices.ContainsFunc(v.MembersOf(share), missing))
 }
 
 // extent returns the extent of a replica's history. For a group, the states that wait include the members'.

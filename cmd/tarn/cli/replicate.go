@@ -185,7 +185,7 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 			fmt.Fprintln(w, "  that size becomes its quota; without --type, or with a type that has tarn:quota=none, it gets none")
 		}
 	}
-	printKeyPlan(w, req, p)
+	c.printKeyPlan(w, req, p)
 	for _, name := range found.GetSwitchedOff() {
 		fmt.Fprintf(w, "  %s is switched off\n", name)
 	}
@@ -205,7 +205,7 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 }
 
 // printKeyPlan says how the encrypted datasets are unlocked after a boot, and whether their copies can be served.
-func printKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, p *tarnv1.ManagePreview) {
+func (c *replicateCmd) printKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, p *tarnv1.ManagePreview) {
 	at, there := p.GetFinding().GetKeyLocation(), p.GetCopy().GetKeyLocation()
 	switch {
 	case strings.Contains(at, "://"):
@@ -216,6 +216,10 @@ func printKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, p *tarnv1.Ma
 	if slices.ContainsFunc(p.GetFinding().GetTree().GetFound(), (*tarnv1.TreeDataset).GetEncrypted) {
 		fmt.Fprintln(w, "  its encrypted members keep their keylocation; one with prompt needs `zfs load-key` after each boot")
 	} else if at == "" || strings.Contains(there, "://") {
+		return
+	}
+	if c.offsite {
+		fmt.Fprintf(w, "  keys are not copied: %s needs none, but a recovery from it does, so keep them elsewhere, too\n", req.GetToHost())
 		return
 	}
 	fmt.Fprintf(w, "  keys are not copied: %s cannot serve an encrypted copy until you load its key there, or set its keylocation\n", req.GetToHost())
