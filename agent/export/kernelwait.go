@@ -58,7 +58,7 @@ func (k *Kernel) permit(export Export) error {
 }
 
 // reconnect makes the clients of an export connect again and repeat their requests, so that the kernel drops the
-// requests that it has put aside. Since Linux 6.3 it forgets that those came from a privileged port, and may refuse them.
+// requests that it has put aside. Linux 6.12 forgets that those came from a privileged port, and may refuse them.
 func reconnect(in netns.Namespace, export Export) error {
 	return in.Reset(nfs3.PortNFS, func(client netip.Addr) bool {
 		_, admitted := matchClient(export.Clients, client)

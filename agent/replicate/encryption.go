@@ -32,7 +32,7 @@ const (
 // keyEvery is the interval between checks for a missing key file, and for a key that is loaded by hand into a locked
 // active replica. keyCheck is the interval of that check for other replicas; it is long because each one starts a process.
 const (
-	keyEvery = 5 * time.Second
+	keyEvery = 3 * time.Second
 	keyCheck = 10 * time.Minute
 )
 
