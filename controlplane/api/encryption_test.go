@@ -72,6 +72,10 @@ func TestPromotionNeedsTheKey(t *testing.T) {
 		t.Errorf("nothing reported: %s", got)
 	}
 	report(&tarnv1.ReplicaReport{KeyState: tarnv1.KeyState_KEY_STATE_MISSING, KeyFile: "/keys/x.key"})
+	shown, err := user.Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})
+	if all := shown.GetHistories(); err != nil || len(all) != 2 || all[0].GetKeyMissing() || !all[1].GetKeyMissing() {
+		t.Errorf("the share does not show which replica lacks its key: %v, %v", all, err)
+	}
 	for name, req := range map[string]*tarnv1.PromoteReplicaRequest{
 		"planned": {}, "forced": {Force: true, Consent: &tarnv1.Consent{Reason: "test"}},
 	} {

@@ -1,0 +1,30 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+func TestPlanSaysWhoNeedsAKey(t *testing.T) {
+	const file, cannotServe = "file:///root/key", "s2 cannot serve"
+	for _, c := range []struct {
+		here, there string // the values of keylocation
+		offsite     bool
+		want, not   string
+	}{
+		{here: "", not: "key"},
+		{here: "prompt", want: "`zfs load-key tank/home`"},
+		{here: file, want: cannotServe},
+		{here: file, there: file, want: "from " + file, not: cannotServe},
+		{here: file, offsite: true, want: "s2 needs none", not: cannotServe},
+	} {
+		var out strings.Builder
+		(&replicateCmd{offsite: c.offsite}).printKeyPlan(&out, &tarnv1.ReplicateDatasetRequest{Dataset: "tank/home", ToHost: "s2"},
+			&tarnv1.ManagePreview{Finding: &tarnv1.ManageFinding{KeyLocation: c.here}, Copy: &tarnv1.ManageFinding{KeyLocation: c.there}})
+		if got := out.String(); !strings.Contains(got, c.want) || c.not != "" && strings.Contains(got, c.not) {
+			t.Errorf("%+v: the plan says %q", c, got)
+		}
+	}
+}
