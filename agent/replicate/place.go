@@ -173,10 +173,17 @@ const handsOff = 30 * time.Second
 
 var errUnmounted = fmt.Errorf("the dataset was unmounted outside of tarn, and is mounted again after %s", handsOff)
 
+// errUnmountedByUnit names the usual cause for an encrypted dataset. The unit of zfs-mount-generator(8) is bound to one
+// that loads the key, so systemd ends each mount while that one is inactive. It exists until systemd is reloaded.
+var errUnmountedByUnit = fmt.Errorf("%w. If nobody did that, systemd has a mount unit from before the adoption: run `systemctl daemon-reload`", errUnmounted)
+
 // noticeUnmount delays the next mount if the new facts f show that an active replica in place has lost its mount.
 func (w *Worker) noticeUnmount(f facts) {
 	if now := time.Now(); w.s.inPlace() && w.s.lease && w.s.mounted() && f.ds != nil && !f.ds.Mounted && !f.astray {
 		w.failures[doMount] = &failure{count: 1, since: now, until: now.Add(handsOff), err: errUnmounted}
+		if f.ds.Encrypted {
+			w.failures[doMount].err = errUnmountedByUnit
+		}
 	}
 }
 
