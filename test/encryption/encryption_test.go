@@ -309,6 +309,7 @@ func TestEncryptedShare(t *testing.T) {
 	r.scrub()
 	r.readsThePast(b)
 	r.changeKey(a, b)
+	r.loadKeyByHand(a)
 }
 
 // scrub reads everything on the pools; none may have an error.

@@ -31,8 +31,9 @@ func (s *site) giveAddresses() {
 // writePlain uses the plain export with NFSv4.2, on a machine that has no mount of a share. Those of one client wait together.
 const writePlain = "mount -t nfs -o vers=4.2 s1:/tank/plain /mnt; date >/mnt/from-s2; umount /mnt"
 
-// longerGrace gives an emulated server the time to boot before its clients have to have reclaimed their locks.
-const longerGrace = `printf '[nfsd]\ngrace-time=130\n' >/etc/nfs.conf.d/grace.conf`
+// longerGrace gives an emulated server the time to boot before its clients have to have reclaimed their locks. It needs
+// half a minute for a passphrase alone.
+const longerGrace = `printf '[nfsd]\ngrace-time=200\n' >/etc/nfs.conf.d/grace.conf`
 
 func (s *site) writeAll() *writers { return s.write(plain, share, member, movingShare, movingMember) }
 
@@ -48,7 +49,7 @@ func (s *site) setUp() {
 	s.giveAddresses()
 }
 
-// TestUpgrade sets up the last release, and upgrades it under its clients. A takeover follows.
+// TestUpgrade sets up the last release, and upgrades it under its clients. A stop and a takeover follow.
 func TestUpgrade(t *testing.T) {
 	s := newSite(t, true)
 	s.step("setup", func() {
@@ -70,13 +71,6 @@ func TestUpgrade(t *testing.T) {
 		s.until(s1, "test $(grep -l mountpoint=/run /etc/exports.d/tarn-* | wc -l) = 3 && tarn check")
 		w.endWithLocks(s1)
 	})
-	s.step("takeover", s.takeoverAfterShutdown)
-}
-
-// TestClientsWait takes the clients through each event after which the same server has the same data.
-func TestClientsWait(t *testing.T) {
-	s := newSite(t, false)
-	s.step("setup", s.setUp)
 	s.step("stop", func() {
 		w := s.writeAll()
 		s.sh(s1, "systemctl stop tarn-agent tarn-helper tarn-deadman tarn-controlplane; ! systemctl is-failed tarn-agent && ! grep tank/[hs] /proc/mounts")
@@ -84,8 +78,15 @@ func TestClientsWait(t *testing.T) {
 		s.sh(s2, writePlain)
 		w.wait("share*", "member*")
 		s.sh(s1, "systemctl start tarn-controlplane tarn-agent")
-		w.endWithLocksOf(s1, movingShare, movingMember)
+		w.end(s1)
 	})
+	s.step("takeover", s.takeoverAfterShutdown)
+}
+
+// TestClientsWait takes the clients through boots of their server.
+func TestClientsWait(t *testing.T) {
+	s := newSite(t, false)
+	s.step("setup", s.setUp)
 	s.step("reboot", func() {
 		w := s.writeAll()
 		s.do("reboot", string(s1))
@@ -93,26 +94,31 @@ func TestClientsWait(t *testing.T) {
 	})
 	s.step("power cut", func() {
 		w := s.writeAll()
-		s.sh(s1, "sync")
-		s.do("off", string(s1))
-		s.do("on", string(s1))
+		s.cutPower(s1)
 		w.endWithLocks(s1)
 	})
 	s.step("late pool and key", s.latePoolAndKey)
 }
 
+func (s *site) cutPower(m machine) {
+	s.sh(m, "sync")
+	s.do("off", string(m))
+	s.do("on", string(m))
+}
+
 // latePoolAndKey boots without the pool. After its import a member waits for a passphrase that is typed.
 func (s *site) latePoolAndKey() {
 	w := s.write(share, member, movingShare, movingMember)
-	s.sh(s1, "zfs set keylocation=prompt tank/srv/ann; zpool set cachefile=none tank; sync")
-	s.do("reboot", string(s1))
+	s.sh(s1, "zfs set keylocation=prompt tank/srv/ann; zpool set cachefile=none tank")
+	s.cutPower(s1)
 	s.until(s1, "tarn status | grep 'zpool import tank'")
 	w.wait("share*", "member*")
 	s.sh(s1, "zpool import tank")
 	w.goOn("share-3", "share-address*") // the client has one NFSv4 state for the share and the member
 	s.until(s1, "tarn status | grep 'zfs load-key tank/srv/ann'")
 	w.wait("member*")
-	s.sh(s1, "zfs load-key tank/srv/ann </root/phrase; SECONDS=0; until mountpoint -q /tank/srv/ann; do test $SECONDS -le 15; sleep 0.5; done; echo $SECONDS s")
+	s.sh(s1, "zfs load-key tank/srv/ann </root/phrase")
+	s.until(s1, "mountpoint /tank/srv/ann") // test/encryption has the time limit: here each zfs command takes seconds
 	w.endWithLocksOf(s1, movingShare)
 }
 

@@ -151,14 +151,19 @@ func (s *site) sh(m machine, script string) string {
 // types runs a command that has to stand on a page of the manual, and answers its questions.
 func (s *site) types(m machine, page, command string, answers ...string) string {
 	s.t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "docs", page))
-	if err != nil || !strings.Contains(string(text), "\n"+command+"\n") {
-		s.t.Errorf("docs/%s lacks the line %q: %v", page, command, err)
-	}
+	s.standsOn(page, command)
 	if len(answers) > 0 {
 		command = "printf '%s\\n' " + strings.Join(answers, " ") + " | " + command
 	}
 	return s.sh(m, strings.ReplaceAll(command, "TOKEN", s.token))
+}
+
+func (s *site) standsOn(page, command string) {
+	s.t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, "docs", page))
+	if err != nil || !strings.Contains(string(text), "\n"+command+"\n") {
+		s.t.Errorf("docs/%s lacks the line %q: %v", page, command, err)
+	}
 }
 
 // until repeats a condition on a machine until it holds.
@@ -203,8 +208,9 @@ const install = "rm -f /var/lib/man-db/auto-update; dpkg -i tarn_*.deb"
 // serviceAddresses gives both servers the pool of addresses that the manual has.
 func (s *site) serviceAddresses() {
 	const page = "start/install.md"
-	s.types(s1, page, "tarn setup --interface eth0 --tag front")
-	s.types(s2, page, "tarn setup --interface eth0 --tag front")
+	const tag = "tarn setup --interface eth0 --tag front"
+	s.standsOn(page, tag)
+	s.together(s1.runs(tag), s2.runs(tag))
 	s.types(s1, page, "tarn address-pool create front --prefix 192.0.2.0/24 --range 192.0.2.200-192.0.2.219")
 }
 
