@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 type testLease struct {
@@ -44,6 +45,8 @@ type testExports struct {
 	refuse error
 	// waiting has the mountpoints whose exports are suspended.
 	waiting map[string]bool
+	// paths returns the only mountpoints whose exports may be removed, as with the helper; optional.
+	paths func() []string
 }
 
 func (e *testExports) Apply(_ context.Context, mp string, _ *tarnv1.Exports, ro bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
@@ -62,6 +65,9 @@ func (e *testExports) Remove(_ context.Context, mp string) error {
 	defer e.mu.Unlock()
 	if mp == "" {
 		return e.refuse
+	}
+	if e.paths != nil && !slices.Contains(e.paths(), mp) {
+		return zfs.ErrPermission
 	}
 	delete(e.all, mp)
 	delete(e.waiting, mp)

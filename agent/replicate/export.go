@@ -10,10 +10,16 @@ import (
 // HasEndpoint reports whether a replica is served at a service address or by a share server.
 func HasEndpoint(e *tarnv1.Exports) bool { return e.GetService() != nil || e.GetShareServer() != nil }
 
+// lastExport is the export that a worker has applied or suspended last.
+type lastExport struct {
+	mountpoint string
+	suspended  bool
+}
+
 // expose performs doExport and doUnexport. The export's state counts as unknown until the exporter has
 // returned successfully.
 func (w *Worker) expose(ctx context.Context, a action) error {
-	mountpoint := w.shown // used if the dataset no longer exists
+	mountpoint := w.shown.mountpoint // used if the dataset no longer exists
 	if w.s.f.ds != nil {
 		mountpoint = w.s.f.ds.Mountpoint
 	}
@@ -45,11 +51,11 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	paths, ruleErrs, err := w.cfg.Exports.Apply(ctx, mountpoint, want, a.readOnly)
 	if err != nil {
 		if HasEndpoint(want) {
-			w.shown, w.s.export = mountpoint, &exportState{active: true, lapsed: true, at: mountpoint}
+			w.shown, w.s.export = lastExport{mountpoint: mountpoint}, &exportState{active: true, lapsed: true, at: mountpoint}
 		}
 		return fmt.Errorf("apply exports: %w", err)
 	}
-	w.paths, w.ruleErrs, w.shown = paths, ruleErrs, mountpoint
+	w.paths, w.ruleErrs, w.shown = paths, ruleErrs, lastExport{mountpoint: mountpoint}
 	w.s.export = &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
 	return nil
 }
@@ -71,19 +77,21 @@ func (s *state) waitsInVain() bool {
 	return s.export != nil && s.export.waits && !s.clientsWait() && s.f.moved == nil
 }
 
-// unexport removes or suspends the export at mountpoint. It removes the last export if the mountpoint has changed
-// since. An empty mountpoint (none or legacy in ZFS) has no export.
+// unexport removes or suspends the export at mountpoint. An empty mountpoint (none or legacy in ZFS) has no export.
+//
+// If the mountpoint has changed, it also removes the last export, unless that is suspended. The helper may no longer
+// accept its path, and the next Apply replaces it.
 func (w *Worker) unexport(ctx context.Context, mountpoint string, suspend bool) error {
-	if w.shown != "" && w.shown != mountpoint {
-		if err := w.cfg.Exports.Remove(ctx, w.shown); err != nil {
+	if last := w.shown; last.mountpoint != "" && last.mountpoint != mountpoint && !last.suspended {
+		if err := w.cfg.Exports.Remove(ctx, last.mountpoint); err != nil {
 			return err
 		}
 	}
-	switch w.shown = ""; {
+	switch w.shown = (lastExport{}); {
 	case mountpoint == "":
 		return nil
 	case suspend:
-		w.shown = mountpoint
+		w.shown = lastExport{mountpoint: mountpoint, suspended: true}
 		return w.cfg.Exports.Suspend(ctx, mountpoint)
 	}
 	return w.cfg.Exports.Remove(ctx, mountpoint)

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -25,6 +26,26 @@ func TestClientsWaitUntilTheShareHasMoved(t *testing.T) {
 	}
 	c.activate(b, a, 2, base)
 	c.until("clients no longer wait", func() bool { return !waits() })
+}
+
+// The helper refuses a path that the replica no longer has.
+func TestCopyWithASuspendedExportGetsAnotherPath(t *testing.T) {
+	c, a, b := pairInPlace(t, inMemory)
+	c.until("the copy is mounted", func() bool { return b.report().GetMountpoint() == b.path })
+	b.exports.mu.Lock()
+	b.exports.paths = b.places.(*place.Store).Paths
+	b.exports.mu.Unlock()
+	b.path = "/tank/other"
+	moved := b.secondary(1, a)
+	moved.Exports.Rules = nil // so no Apply replaces the former export
+	b.assign(moved)
+	c.until("it has moved", func() bool { return b.report().GetMountpoint() == b.path })
+	head := b.report().GetHeadGuid()
+	a.write("moved\n")
+	c.until("it follows", func() bool { return b.report().GetHeadGuid() != head })
+	if err := b.report().GetError(); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestOwnKeyLocationUnlocksAfterABoot(t *testing.T) {

@@ -181,8 +181,8 @@ type Worker struct {
 	keySeen  time.Time // when the key's status was last read
 	ruleErrs []*tarnv1.RuleError
 	paths    []*tarnv1.ReportedExport
-	shown    string // mountpoint that was exported last
-	brief    int    // number of consecutive mounts that were lost soon after
+	shown    lastExport
+	brief    int // number of consecutive mounts that were lost soon after
 	use      *tarnv1.InUse
 	used     time.Time // when use was determined
 	seek     bool      // the dataset existed before, so search for a new name if it is missing
