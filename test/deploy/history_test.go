@@ -38,7 +38,8 @@ func keptHistory(s *site, s1, s2 *server) {
 
 	s1.sh("zfs create tank/pics; echo one >/tank/pics/f")
 	s2.sh("zfs create -o quota=20M -o canmount=off tank/small")
-	s1.sh("tarn replicate tank/pics --to s2 --into tank/small/pics --timeout 4m; tarn share set pics --rpo 4s; head -c 40M /dev/urandom >/tank/pics/large; sync")
+	// The short RPO comes last. A copy that falls behind while the file is written gets only the newest state, without a message.
+	s1.sh("tarn replicate tank/pics --to s2 --into tank/small/pics --timeout 4m; head -c 40M /dev/urandom >/tank/pics/large; sync; tarn share set pics --rpo 4s")
 	s1.until("tarn replica show pics/s2 | grep -i quota")
 	s1.sh("rm /tank/pics/large; echo two >/tank/pics/f; sync")
 	s2.until("grep two /tank/pics/f")
