@@ -2,6 +2,7 @@ package encryption
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,12 +31,13 @@ func (r *rig) changeKey(a, b *tarnv1.Replica) {
 	}))
 }
 
-// loadKeyByHand starts the active replica's agent without a key. The share is served soon after root has loaded it.
+// loadKeyByHand starts the active replica's agent without its passphrase. The share is served soon after root has loaded it.
 func (r *rig) loadKeyByHand(a *tarnv1.Replica) {
 	node, _, _ := strings.Cut(a.GetHost(), "@")
 	elsewhere := filepath.Join(r.t.TempDir(), "key")
 	must(r.t, r.Terminate(r.t.Context(), node))
-	must(r.t, os.Rename(a.GetObserved().GetKeyFile(), elsewhere))
+	must(r.t, errors.Join(os.Remove(a.GetObserved().GetKeyFile()), os.WriteFile(elsewhere, []byte("correct horse"), 0o600)))
+	r.zfs(a, "change-key", "-o", "keyformat=passphrase", "-o", "pbkdf2iters=100000", "-o", "keylocation=file://"+elsewhere)
 	r.zfs(a, "set", "keylocation=prompt")
 	r.zfs(a, "unload-key")
 	must(r.t, r.Start(node))
