@@ -107,10 +107,16 @@ func TestUnprivilegedAgentExportsByTheKernel(t *testing.T) {
 	if got, err := os.ReadFile(filepath.Join(at, "f")); err == nil {
 		t.Errorf("read after the end of the lease: %q", got)
 	}
-	eventually(t, "exported no more", func() bool { // a server that is slow is told again
-		etab, err := os.ReadFile("/var/lib/nfs/etab")
-		return err == nil && !strings.Contains(string(etab), path)
+	eventually(t, "in force no more", func() bool { // a server that is slow is told again
+		permits, err := os.ReadDir("/run/tarn-exports")
+		return err == nil && len(permits) == 0
 	})
+	if err := h.cfg.RemoveExports(t.Context()); err != nil { // as when the host leaves
+		t.Error(err)
+	}
+	if etab, err := os.ReadFile("/var/lib/nfs/etab"); err != nil || strings.Contains(string(etab), path) {
+		t.Errorf("the waiting export has stayed: %v\n%s", err, etab)
+	}
 }
 
 // A client of the kernel's server that is served for somebody else than tarn keeps a share from
