@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -195,6 +196,21 @@ func TestBarrierAndHungBrick(t *testing.T) {
 	c.cut(a, z)
 	c.must(client.write(c.ctx, file, 0, "last"))
 	b.stores("file", "last")
+}
+
+// The write begins while the head has all bricks, and waits for its lock on the one that is then lost.
+func TestWriteThatWaitedForALostBrickIsRecordedAtOnce(t *testing.T) {
+	c, a, b, _ := three(t)
+	file := a.create("file", "old")
+	c.healed()
+	r := a.replica()
+	c.until("eager locks", func() bool { return r.holds(func() bool { return r.clients[partOwn].eager }) })
+	b.signal("brick-glusterfsd", syscall.SIGSTOP)
+	defer b.signal("brick-glusterfsd", syscall.SIGKILL)
+	c.must(a.client().write(c.ctx, file, 0, "new"))
+	acknowledged := time.Now()
+	c.until("the record", func() bool { missed, _ := r.pending(r.brick()+"/file", 1); return missed[0] > 0 })
+	testenv.Within(t, acknowledged, time.Second/2)
 }
 
 func TestRootRulesRestartAndClone(t *testing.T) {

@@ -2,6 +2,7 @@ package gluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -87,6 +88,15 @@ func selfHeal(on bool) []string {
 	return []string{fmt.Sprint("data-self-heal ", on), fmt.Sprint("metadata-self-heal ", on), fmt.Sprint("entry-self-heal ", on)}
 }
 
+// eagerLocks returns the options for headOptions.eager. A write that has begun with an eager lock keeps it, but
+// reads the delay of its record only when it ends (afr_changelog_post_op).
+func eagerLocks(on bool) []string {
+	if on {
+		return []string{"eager-lock on", "post-op-delay-secs 1"}
+	}
+	return []string{"eager-lock off", "post-op-delay-secs 0"}
+}
+
 // headOptions are the options that change while a head runs.
 type headOptions struct {
 	quorum   int
@@ -102,7 +112,7 @@ type headOptions struct {
 // a connection changes, or when a brick tells it that another one has missed a write. md-cache is there
 // only to ask the bricks for those messages.
 func (r *replica) headVolfile(c *client, o headOptions) string {
-	v := r.mirrorVolfile(c.socket, o.quorum, append(selfHeal(false), fmt.Sprint("read-subvolume-index ", o.readFrom), fmt.Sprint("eager-lock ", o.eager))...)
+	v := r.mirrorVolfile(c.socket, o.quorum, slices.Concat(selfHeal(false), eagerLocks(o.eager), []string{fmt.Sprint("read-subvolume-index ", o.readFrom)})...)
 	v.stack("utime", "features/utime", "noatime on")
 	v.stack("md-cache", "performance/md-cache", "md-cache-timeout 0", "cache-invalidation on")
 	return v.finish(r.share)
