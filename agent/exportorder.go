@@ -46,7 +46,7 @@ func (o *exportOrder) awaitMembers(ctx context.Context, replicaID string, held f
 	inner := slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(outer, as) })
 	o.await(ctx, memberPatience, inner, func(id string) bool {
 		as := o.workers.assignment(id)
-		served := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && (len(as.GetExports().GetRules()) > 0 || as.GetExports().GetService() != nil)
+		served := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && hasClients(as.GetExports())
 		return served && !o.isExported(id) && o.workers.report(id).GetError() == nil && held()
 	})
 }

@@ -47,9 +47,12 @@ func (c Config) servesAgain(as *tarnv1.Assignment, e export.Export) bool {
 	same := as.GetExports().GetFsid() == e.FSID
 	switch as.GetRole() {
 	case tarnv1.Role_ROLE_ACTIVE, tarnv1.Role_ROLE_SECONDARY:
-		return same
+		return same && hasClients(as.GetExports())
 	case tarnv1.Role_ROLE_FENCED:
 		return same || c.dataset(as) == e.Source
 	}
 	return false
 }
+
+// hasClients reports whether an export admits anybody. A dataset in place is not exported otherwise.
+func hasClients(e *tarnv1.Exports) bool { return len(e.GetRules()) > 0 || e.GetService() != nil }

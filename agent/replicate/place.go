@@ -173,9 +173,9 @@ const handsOff = 30 * time.Second
 
 var errUnmounted = fmt.Errorf("the dataset was unmounted outside of tarn, and is mounted again after %s", handsOff)
 
-// errUnmountedByUnit names the usual cause for an encrypted dataset. The unit of zfs-mount-generator(8) is bound to one
+// errUnmountedByUnit names a likely cause for an encrypted dataset. The unit of zfs-mount-generator(8) is bound to one
 // that loads the key, so systemd ends each mount while that one is inactive. It exists until systemd is reloaded.
-var errUnmountedByUnit = fmt.Errorf("%w. If nobody did that, systemd has a mount unit from before the adoption: run `systemctl daemon-reload`", errUnmounted)
+var errUnmountedByUnit = fmt.Errorf("%w. If nobody did that, systemd may have a mount unit from before the adoption: run `systemctl daemon-reload`", errUnmounted)
 
 // noticeUnmount delays the next mount if the new facts f show that an active replica in place has lost its mount.
 func (w *Worker) noticeUnmount(f facts) {
