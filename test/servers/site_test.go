@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	keptMachines = flag.String("machines", "", "directory of machines that stay after the test")
+	keptMachines = flag.String("machines", os.Getenv("TARN_MACHINES"), "directory of machines that stay after the test")
 	builtDebs    = flag.String("packages", "", "directory with tarn_*.deb and released/tarn_*.deb, which are built otherwise")
 )
 
