@@ -140,5 +140,7 @@ func (s *site) takeoverAfterShutdown() {
 	s.do("on", string(s1))
 	s.isStale("/mnt/share-3")
 	s.until(s1, "tarn replica list --share home | grep 'in_sync.* s1@'")
-	s.types(s1, twoServers, "tarn replica promote home/s1 --wait")
+	const moveBack = "tarn replica promote home/s1 --wait"
+	s.standsOn(twoServers, moveBack)
+	s.sh(s1, moveBack+slowStop)
 }
