@@ -25,6 +25,7 @@ func TestPools(t *testing.T) {
 		s.until(s1, "tarn status | grep 'zpool clear tank'")
 		s.sh(s1, "echo running >/sys/block/sda/device/state; zpool clear tank")
 		w.endWithLocks(s1)
+		s.sh(s1, "zpool scrub -w tank; zpool scrub -w tank") // ZFS may have logged a read that failed meanwhile as damage
 		s.until(s1, "tarn check")
 	})
 	s.step("changed key", s.changeKey)
