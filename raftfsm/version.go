@@ -37,8 +37,10 @@ const (
 	// reverts, clones, containers and worst loss of groups. A group's snapshot
 	// no longer waits for a member that has left, and a writable share keeps its replicas until a replacement runs.
 	Version9 = 9
+	// Version10 adds retention policies with weeks, months and years.
+	Version10 = 10
 	// CommandVersion is the newest version of Command that this build understands.
-	CommandVersion = Version9
+	CommandVersion = Version10
 )
 
 // VersionOf returns the command version that the cluster must have before cmd may be proposed. A
@@ -56,6 +58,9 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
+	if slices.ContainsFunc(policiesOf(cmd), extraspec.UsesCalendar) {
+		return Version10
+	}
 	if share := cmd.GetCreateShare().GetShare(); usesOffsite(cmd) || share.GetTree() != nil && (WantsAddress(share) || Cloned(share)) ||
 		len(cmd.GetRevertShare().GetMembers())+len(cmd.GetChangeGroup().GetContainers()) > 0 ||
 		slices.ContainsFunc(cmd.GetTransitions().GetShares(), (*raftv1.ShareTransition).GetCancelRevert) ||
@@ -103,6 +108,15 @@ func versionOfFields(cmd *raftv1.Command) uint32 {
 		return versionWith(false, v.CreateSnapshot.GetSnapshot().GetManagedFrom() != "")
 	}
 	return baseVersion
+}
+
+// policiesOf returns the retention policies that a command may set. Most are empty.
+func policiesOf(cmd *raftv1.Command) []string {
+	return []string{
+		cmd.GetCreateShare().GetShare().GetExtraSpecs()[extraspec.KeepKey], cmd.GetSetShareSpecs().GetPromise().GetExtraSpecs()[extraspec.KeepKey],
+		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[extraspec.KeepKey],
+		cmd.GetCreateShare().GetReplica().GetKeep(), cmd.GetCreateReplica().GetReplica().GetKeep(), cmd.GetSetReplicaKeep().GetKeep(),
+	}
 }
 
 // usesHistory reports whether an older verb has a field of Version8.

@@ -64,6 +64,9 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 		if slices.Contains(versionEight, string(fd.Name())) {
 			want = Version8
 		}
+		if slices.Contains([]string{"end_host_shares", "set_replica_offsite", "begin_recovery", "end_recovery"}, string(fd.Name())) {
+			want = Version9
+		}
 		if got := VersionOf(c); got != want {
 			t.Errorf("%s needs version %d, want %d", fd.Name(), got, want)
 		}
@@ -97,6 +100,18 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 	} {
 		if got := VersionOf(wrap(t, verb)); got != Version9 {
 			t.Errorf("%s: version %d, want 9", name, got)
+		}
+	}
+	weeks := map[string]string{"tarn:keep": "4w:1d"}
+	for name, verb := range map[string]any{
+		"weeks of a share":    &raftv1.CreateShare{Share: &tarnv1.Share{ExtraSpecs: weeks}},
+		"weeks from now on":   &raftv1.SetShareSpecs{Promise: &tarnv1.Share{ExtraSpecs: weeks}},
+		"weeks of a type":     &raftv1.PutShareType{ShareType: &tarnv1.ShareType{ExtraSpecs: weeks}},
+		"months of a replica": &raftv1.CreateReplica{Replica: &tarnv1.Replica{Keep: "6mo:1d"}},
+		"30 days after 7":     &raftv1.SetReplicaKeep{Keep: "28d:7d,360d:30d"},
+	} {
+		if got := VersionOf(wrap(t, verb)); got != Version10 {
+			t.Errorf("%s: version %d, want 10", name, got)
 		}
 	}
 }

@@ -49,6 +49,11 @@ func Final(epoch uint64, at time.Time) string {
 	return fmt.Sprintf("%s%d.%s", FinalPrefix, epoch, at.UTC().Format(stampLayout))
 }
 
+// Means reports whether a person's text stands for a snapshot: it is the snapshot's name, or the time in that name.
+func Means(text, name string) bool {
+	return text == name || HasTime(name) && strings.Split(name, ".")[1] == text
+}
+
 // HasTime reports whether the name of a replication snapshot has its time in it.
 func HasTime(name string) bool {
 	_, rest, _ := strings.Cut(name, ".")

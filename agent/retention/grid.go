@@ -20,9 +20,8 @@ const (
 // grid returns the snapshots that the policy keeps, each with the index of the rule that keeps it.
 // snaps must be ordered by createtxg.
 //
-// Interval boundaries are fixed points in time, not relative to now, and each rule's interval is a
-// multiple of the previous rule's. So the result does not depend on how often or when retention ran
-// before.
+// Interval boundaries are fixed points in time, not relative to now, and each rule applies from the age 0 on.
+// So the result does not depend on how often or when retention ran before.
 func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 	kept := map[zfs.GUID]int{}
 	if len(p.rules) == 0 {

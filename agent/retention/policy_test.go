@@ -72,7 +72,9 @@ func anyPolicy(t *rapid.T) policy {
 		if every == 0 && rapid.Bool().Draw(t, "begin") {
 			every = 20 * time.Minute
 		}
-		every *= factor
+		if every *= factor; every > 0 && rapid.Bool().Draw(t, "no multiple") {
+			every += 10 * time.Minute
+		}
 		p.rules = append(p.rules, keepRule{upTo: upTo, every: every})
 	}
 	return p

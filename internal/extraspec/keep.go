@@ -119,8 +119,7 @@ func KeepText(share *tarnv1.Share, r *tarnv1.Replica) string {
 }
 
 // ParseKeep parses a policy such as "1h:all,24h:1h,30d:1d". This one keeps all snapshots up to the age
-// of an hour, then one an hour up to a day, then one a day up to thirty days. Each interval has to
-// divide the next one, so that no rule removes a snapshot that a later rule keeps. "claim:PREFIX"
+// of an hour, then one an hour up to a day, then one a day up to thirty days. "claim:PREFIX"
 // extends the rules to snapshots with that prefix that tarn did not make.
 func ParseKeep(s string) (KeepPolicy, error) {
 	var p KeepPolicy
@@ -155,32 +154,64 @@ func ParseKeep(s string) (KeepPolicy, error) {
 }
 
 func parseRule(part string) (rule KeepRule, err error) {
-	if strings.Contains(part, "M") {
-		return rule, fmt.Errorf("has M in %q, which may mean minutes or months; write m for minutes, and 30d for a month", part)
+	if strings.Contains(strings.NewReplacer("MO", "", "Mo", "").Replace(part), "M") {
+		return rule, fmt.Errorf("has M in %q, which may mean minutes or months; write m for minutes, and mo for months", part)
 	}
 	span, every, ok := strings.Cut(strings.ToLower(strings.ReplaceAll(part, " ", "")), ":")
 	if rule.For, err = ParseAge(span); err == nil && every != "all" {
 		rule.Every, err = ParseAge(every)
 	}
 	if !ok || err != nil {
-		return KeepRule{}, fmt.Errorf("must be a list of AGE:DISTANCE such as 1h:all,24h:1h,30d:1d, in the units s, m, h and d; %q is not", part)
+		return KeepRule{}, fmt.Errorf("must be a list of AGE:DISTANCE such as 1h:all,24h:1h,30d:1d, in the units s, m, h, d, w, mo and y; %q is not", part)
 	}
 	return rule, nil
 }
 
 // checkOrder checks that rule may follow the last rule of p.
 func (p KeepPolicy) checkOrder(rule KeepRule) error {
-	if len(p.Rules) == 0 {
-		return nil
-	}
-	last := p.Rules[len(p.Rules)-1]
-	switch {
-	case rule.For <= last.For || rule.Every < last.Every:
+	if n := len(p.Rules); n > 0 && (rule.For <= p.Rules[n-1].For || rule.Every < p.Rules[n-1].Every) {
 		return errors.New("ages and distances must grow from rule to rule")
-	case last.Every > 0 && rule.Every%last.Every != 0:
-		return errors.New("each distance must be a multiple of the one before it")
 	}
 	return nil
+}
+
+// CheckTypedKeep is ParseKeep for a policy that a person has just typed. It also refuses a rule whose distance exceeds
+// its age, which is nearly always a slip. Stored policies and the API may have such rules.
+func CheckTypedKeep(s string) error {
+	for _, part := range rulesOf(s) {
+		if r, _ := parseRule(part); r.Every > r.For { // ParseKeep reports the error
+			return fmt.Errorf("has the rule %q, whose distance exceeds its age. A rule is AGE:DISTANCE, as in 6mo:1d; m means minutes, and mo months", part)
+		}
+	}
+	_, err := ParseKeep(s)
+	return err
+}
+
+// rulesOf returns the parts of a policy that are no claims.
+func rulesOf(policy string) (rules []string) {
+	for part := range strings.SplitSeq(policy, ",") {
+		if part = strings.TrimSpace(part); !strings.HasPrefix(part, claimWord+":") {
+			rules = append(rules, part)
+		}
+	}
+	return rules
+}
+
+// UsesCalendar reports whether a policy has weeks, months or years, or a distance that is no multiple of the one before.
+// Builds before command version 10 refuse both.
+func UsesCalendar(policy string) bool {
+	if policy == "" {
+		return false
+	}
+	var last KeepRule
+	for _, part := range rulesOf(policy) {
+		r, err := parseRule(part)
+		if err == nil && (strings.ContainsAny(part, "wWoOyY") || last.Every > 0 && r.Every%last.Every != 0) {
+			return true
+		}
+		last = r
+	}
+	return false
 }
 
 // checkClaim validates the prefix of a claim. It refuses one that would match tarn's own snapshots,
@@ -203,14 +234,18 @@ func notInName(r rune) bool {
 	return !letter && !strings.ContainsRune("_.:-", r)
 }
 
-// ParseAge parses a duration in Go's syntax, or whole days as in "30d".
+// calendarUnits are the days in the units of ParseAge that Go's durations lack.
+var calendarUnits = map[string]int64{"d": 1, "w": 7, "mo": 30, "y": 365}
+
+// ParseAge parses a duration in Go's syntax, or whole days, weeks, months or years, as in "30d" and "6mo".
 func ParseAge(s string) (time.Duration, error) {
-	if days, ok := strings.CutSuffix(s, "d"); ok {
-		n, err := strconv.ParseInt(days, 10, 32)
-		if err != nil || n < 1 || n > 36500 {
+	number := strings.TrimRight(s, "dwmoy")
+	if days, ok := calendarUnits[s[len(number):]]; ok {
+		n, err := strconv.ParseInt(number, 10, 32)
+		if err != nil || n < 1 || n*days > 36500 {
 			return 0, errors.New("must be 1 to 36500 days")
 		}
-		return time.Duration(n) * 24 * time.Hour, nil
+		return time.Duration(n*days) * 24 * time.Hour, nil
 	}
 	d, err := time.ParseDuration(s)
 	if err != nil {

@@ -36,8 +36,8 @@ func TestKeepReachesAgents(t *testing.T) {
 		got.GetRules()[1].GetEvery().AsDuration() != time.Hour || len(got.GetClaims()) != 1 {
 		t.Errorf("policy %v", got)
 	}
-	// A share may carry what an older version took: nothing goes then.
-	if got := keepOf(map[string]string{KeepKey: "24h:1h,30d:90m"}); got.GetRules()[0].GetEvery().AsDuration() != 0 || got.GetRules()[0].GetUpTo().AsDuration() != longestAge {
+	// A share may have a policy of another version: nothing goes then.
+	if got := keepOf(map[string]string{KeepKey: "24h:1h,30d:1fortnight"}); got.GetRules()[0].GetEvery().AsDuration() != 0 || got.GetRules()[0].GetUpTo().AsDuration() != longestAge {
 		t.Errorf("unreadable policy became %v", got)
 	}
 }
@@ -65,4 +65,26 @@ func FuzzParseKeep(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestCalendarUnits(t *testing.T) {
+	const day = 24 * time.Hour
+	for text, want := range map[string]time.Duration{"2w": 14 * day, "6mo": 180 * day, "1y": 365 * day, "3d": 3 * day, "6m": 6 * time.Minute} {
+		if got, err := ParseAge(text); got != want || err != nil {
+			t.Errorf("%s is %s, %v", text, got, err)
+		}
+	}
+	for policy, want := range map[string]bool{"4w:1d": true, "28d:7d,365d:30d": true, "15m:all,30d:1d,claim:weekly": false, "none": false, "": false} {
+		if got := UsesCalendar(policy); got != want {
+			t.Errorf("UsesCalendar(%q) = %v", policy, got)
+		}
+	}
+}
+
+func TestTypedPolicyMayNotHaveADistanceBeyondItsAge(t *testing.T) {
+	for policy, says := range map[string]string{"6m:1d": "m means minutes", "1h:all,1d:30d": `"1d:30d"`, "1h": "must be a list", "6mo:1d": "", "1d:1d": "", "none": ""} {
+		if err := CheckTypedKeep(policy); (err == nil) != (says == "") || err != nil && !strings.Contains(err.Error(), says) {
+			t.Errorf("%s: %v, want %q", policy, err, says)
+		}
+	}
 }

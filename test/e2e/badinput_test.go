@@ -108,8 +108,9 @@ func (c *cluster) refusals(share string) []refusal {
 	all := []refusal{
 		{what: "unknown extra spec", args: []string{"share-type", "create", "x", "-e", "tarn:rop=5s"}, code: codeUsage,
 			says: []string{"extra_specs.tarn:rop", "is unknown", "tarn:rpo"}},
-		{what: "retention that would depend on when it runs", args: []string{"share-type", "create", "x", "-e", "tarn:keep=24h:1h,30d:90m"}, code: codeUsage,
-			says: []string{"extra_specs.tarn:keep", "multiple of the one before"}},
+		{what: "retention from old to young", args: []string{"share-type", "create", "x", "-e", "tarn:keep=30d:1d,24h:1h"}, code: codeUsage,
+			says: []string{"extra_specs.tarn:keep", "must grow"}},
+		{what: "minutes for months", args: []string{"share", "set", "web", "--keep", "6m:1d"}, code: codeUsage, says: []string{"m means minutes"}},
 		{what: "retention to try that is none", args: []string{"share", "retention", "web", "--dry-run", "--keep", "1h"}, code: codeUsage, says: []string{"keep: must be a list"}},
 		{what: "purge of nothing", args: []string{"replica", "divergent", "purge", "4711", "--reason", "x", "--yes"}, code: codeNotFound, says: []string{"no divergent copy"}},
 		{what: "unreasoned purge", args: []string{"replica", "divergent", "purge", "4711", "--yes"}, code: codeUsage, says: []string{"--reason"}},

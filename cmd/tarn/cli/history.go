@@ -27,6 +27,9 @@ func (c *shareHistory) Run(ctx context.Context, a *app, api *client.Client) erro
 	if err != nil {
 		return err
 	}
+	if err := c.At.lookUp(ctx, a, id); err != nil {
+		return err
+	}
 	h, err := api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: id, At: c.At.Timestamp, MaxWait: c.wait()})
 	if err != nil {
 		return err

@@ -23,7 +23,7 @@ type keepFlags struct {
 // checkKeep returns a usage error if policy is not a valid retention policy. An empty policy is
 // accepted.
 func checkKeep(flag, policy string) error {
-	if _, err := extraspec.ParseKeep(policy); err != nil && policy != "" {
+	if err := extraspec.CheckTypedKeep(policy); err != nil && policy != "" {
 		return usage("%s %w", flag, err)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"regexp"
@@ -10,19 +11,65 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// moment is the value of a TIME argument. Its Timestamp is nil if the argument was not given.
-type moment struct{ *timestamppb.Timestamp }
+// moment is the value of a TIME argument. Its Timestamp is nil if the argument was not given, or is the name of a state
+// that has not been looked up yet.
+type moment struct {
+	*timestamppb.Timestamp
+	name string
+}
+
+// stateName matches the name of a snapshot, also after its dataset or its directory.
+var stateName = regexp.MustCompile(`^(?:.*[@/])?([\w.:+-]*[A-Za-z][\w.:+-]*)/?$`)
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (m *moment) UnmarshalText(text []byte) error {
 	t, err := parseMoment(string(text), time.Now())
+	if name := stateName.FindSubmatch(text); errors.Is(err, errMoment) && name != nil {
+		m.name = string(name[1])
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("%q %w", text, err)
 	}
 	m.Timestamp = timestamppb.New(t)
 	return nil
+}
+
+func (m *moment) given() bool { return m.Timestamp != nil || m.name != "" }
+
+// lookUp replaces the name of one of a share's states by its time.
+func (m *moment) lookUp(ctx context.Context, a *app, shareID string) error {
+	if m.name == "" {
+		return nil
+	}
+	h, err := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: shareID})
+	if err != nil {
+		return err
+	}
+	m.Timestamp, err = timeOfState(h.GetStates(), m.name)
+	return err
+}
+
+// timeOfState returns the time of the newest state with a name, or with that time in its name. states are oldest first.
+func timeOfState(states []*tarnv1.HistoryState, name string) (*timestamppb.Timestamp, error) {
+	for i, s := range slices.Backward(states) {
+		if s.GetSnapshotName() != name && !naming.Means(name, s.GetName()) {
+			continue
+		}
+		if slices.ContainsFunc(states[i+1:], func(later *tarnv1.HistoryState) bool {
+			return later.GetMember() == s.GetMember() && later.GetTakenAt().AsTime().Equal(s.GetTakenAt().AsTime()) && later.GetChangedBytes() > 0
+		}) {
+			return nil, fail(exitRefused, "a later state is of the same second as %s, so its time does not select it", name).
+				next("its files are in .zfs/snapshot/%s", s.GetName())
+		}
+		return s.GetTakenAt(), nil
+	}
+	return nil, usage("%q is no state's name, and %w", name, errMoment).next("`tarn share history SHARE` lists the states")
 }
 
 var errMoment = errors.New("is not a time such as '2026-12-26 14:00' (local time), 2026-12-26T14:00:00Z or '3h ago'")

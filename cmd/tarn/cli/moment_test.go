@@ -4,6 +4,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	tarnv1 "tarn/proto/tarn/v1"
 	_ "time/tzdata"
 )
 
@@ -69,4 +73,37 @@ func FuzzMoment(f *testing.F) {
 			t.Errorf("%q is %v, and then %v, %v", text, got, again, err)
 		}
 	})
+}
+
+func TestNameOfAStateIsATime(t *testing.T) {
+	at := func(second int64) *timestamppb.Timestamp { return &timestamppb.Timestamp{Seconds: second} }
+	states := []*tarnv1.HistoryState{
+		{Name: "tarn.2026-12-26_14-00-00Z.0123abcd.1.7", TakenAt: at(1)},
+		{Name: "autosnap_2026-12-26_15:00:00_hourly", TakenAt: at(2)},
+		{Name: "tarn-user-1", SnapshotName: "before", TakenAt: at(3)},
+		{Name: "overtaken", TakenAt: at(4)},
+		{Name: "later", TakenAt: at(4), ChangedBytes: 1},
+	}
+	for text, want := range map[string]int64{
+		"tarn.2026-12-26_14-00-00Z.0123abcd.1.7": 1, "2026-12-26_14-00-00Z": 1, "tank/home@autosnap_2026-12-26_15:00:00_hourly": 2,
+		".zfs/snapshot/tarn-user-1/": 3, "before": 3, "overtaken": 0, "later": 4, "3h": 0,
+	} {
+		var m moment
+		if err := m.UnmarshalText([]byte(text)); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := timeOfState(states, m.name); got.GetSeconds() != want || (err == nil) != (want > 0) {
+			t.Errorf("%s is %v, %v; want second %d", text, got, err, want)
+		}
+	}
+}
+
+func TestRatesAsTheyArePrinted(t *testing.T) {
+	for text, want := range map[string]string{
+		"2M": "2M", "2MiB/s": "2M", "2.0 MiB/s": "2M", "2MB": "2M", "1.5M": "1572864", "512 B/s": "512", "0.0001k": "1", "2Mb/s": "2Mb/s", "2Mbit": "2Mbit",
+	} {
+		if got := plainRate(text); got != want {
+			t.Errorf("%s is %s, want %s", text, got, want)
+		}
+	}
 }

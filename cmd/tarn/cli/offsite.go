@@ -76,7 +76,7 @@ func (f offsiteFlags) over(old *tarnv1.Offsite) (out *tarnv1.Offsite, err error)
 		}
 	}
 	if f.RateLimit != "" {
-		if out.RateLimit, err = extraspec.ParseRate(f.RateLimit); err != nil {
+		if out.RateLimit, err = extraspec.ParseRate(plainRate(f.RateLimit)); err != nil {
 			return nil, usage("--rate-limit %s %w", f.RateLimit, err)
 		}
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -168,7 +170,7 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	offsite, err := c.over(nil)
-	if err != nil {
+	if err = cmp.Or(err, checkTyped(map[string]string{extraspec.KeepKey: c.Keep})); err != nil {
 		return err
 	}
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{

@@ -23,7 +23,7 @@ type shareRevert struct {
 }
 
 func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error {
-	if (c.Snapshot == "") == (c.To.Timestamp == nil) {
+	if (c.Snapshot == "") == !c.To.given() {
 		return usage("name either a snapshot or --to TIME").next("`tarn share history %s` lists both", shellWord(c.Share))
 	}
 	s, err := a.share(ctx, c.Share)
@@ -63,6 +63,9 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 // request builds the revert request, and a description of the target state for the confirmation
 // prompt.
 func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req *tarnv1.RevertShareRequest, target string, err error) {
+	if err := c.To.lookUp(ctx, a, shareID); err != nil {
+		return nil, "", err
+	}
 	req = &tarnv1.RevertShareRequest{Id: shareID, At: c.To.Timestamp}
 	if c.Snapshot != "" {
 		snap, err := a.snapshotOf(ctx, shareID, c.Snapshot)

@@ -133,11 +133,14 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 	req := &tarnv1.CreateShareRequest{
 		Id: c.ID, Name: c.Name, Description: c.Description, SizeGib: int64(*cmp.Or(c.Size, new(gib))), ShareProto: c.Protocol, ShareType: c.Type,
 		AvailabilityZone: c.AvailabilityZone, Metadata: metadata, IsPublic: c.Public, OnlyHost: c.OnlyHost, ShareNetwork: c.ShareNetwork,
-		At: c.At.Timestamp,
 	}
 	if req.FromShareId, err = optionalID(ctx, c.From, a.share); err != nil {
 		return nil, err
 	}
+	if err := c.At.lookUp(ctx, a, req.GetFromShareId()); err != nil {
+		return nil, err
+	}
+	req.At = c.At.Timestamp
 	if req.ExtraSpecs, err = c.mergeSpecs(c.Spec); err != nil {
 		return nil, err
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -53,7 +55,36 @@ func addSpecs(specs, short map[string]string) error {
 		}
 		specs[key] = short[key]
 	}
-	return nil
+	return checkTyped(specs)
+}
+
+// checkTyped refuses a retention policy with a slip, and rewrites a rate limit in the syntax of the API. The control
+// plane judges all else.
+func checkTyped(specs map[string]string) error {
+	if rate, ok := specs[extraspec.RateLimitKey]; ok {
+		specs[extraspec.RateLimitKey] = plainRate(rate)
+	}
+	if _, err := extraspec.ParseKeep(specs[extraspec.KeepKey]); err != nil {
+		return nil //nolint:nilerr // the API's refusal names the field
+	}
+	return checkKeep("the policy", specs[extraspec.KeepKey])
+}
+
+var printedRate = regexp.MustCompile(`^(\d{1,9}(?:\.\d+)?) ?(?:([kKmMgG])(?:i?B|ib)?|B)?(?:/s)?$`)
+
+// plainRate turns a rate as tarn prints it, such as "1.5 MiB/s", into the syntax of tarn:rate_limit. It leaves any other
+// text as it is.
+func plainRate(text string) string {
+	part := printedRate.FindStringSubmatch(text)
+	if _, err := extraspec.ParseRate(text); err == nil || part == nil {
+		return text
+	}
+	n, _ := strconv.ParseFloat(part[1], 64)       // printedRate has validated the number
+	unit, _ := extraspec.ParseRate("1" + part[2]) // and the unit
+	if n == math.Trunc(n) {
+		return strconv.Itoa(int(n)) + part[2]
+	}
+	return strconv.FormatInt(int64(math.Ceil(n*float64(unit))), 10)
 }
 
 // specFlags override extra specs of the share type for a single share.

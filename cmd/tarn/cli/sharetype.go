@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -71,7 +72,7 @@ func (c *shareTypeCreate) specs() (map[string]string, error) {
 			specs[key] = value
 		}
 	}
-	return specs, nil
+	return specs, checkTyped(specs)
 }
 
 func (c *shareTypeCreate) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -138,7 +139,7 @@ type shareTypeSet struct {
 
 func (c *shareTypeSet) Run(ctx context.Context, a *app, api *client.Client) error {
 	specs, err := parsePairs("extra spec", append(c.ExtraSpecs, c.Spec...))
-	if err != nil {
+	if err = cmp.Or(err, checkTyped(specs)); err != nil {
 		return err
 	}
 	change := c.Name != nil || c.Description != nil || c.Public != nil || c.Default != nil

@@ -71,6 +71,9 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 	if err != nil {
 		return err
 	}
+	if err := c.At.lookUp(ctx, a, shareID); err != nil {
+		return err
+	}
 	s, err := api.Snapshots.CreateSnapshot(ctx, &tarnv1.CreateSnapshotRequest{
 		Id: c.ID, ShareId: shareID, Name: c.Name, Description: c.Description, Metadata: metadata, At: c.At.Timestamp,
 	})
