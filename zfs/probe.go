@@ -200,19 +200,17 @@ func (h *Host) Capabilities(ctx context.Context) (Capabilities, error) {
 	}, nil
 }
 
-// commonFeatures returns the features that all imported pools have, using one zpool command. It also
-// caches each pool's features.
+// commonFeatures returns the features that all imported pools have. It also caches each pool's features.
 func (h *Host) commonFeatures(ctx context.Context) (poolFeatures, error) {
 	all := poolFeatures{true, true, true, true, true, true}
 	if !h.build.bookmarks {
 		return poolFeatures{}, nil // feature flags came with bookmarks
 	}
-	args := []string{"get", "-Hp", "-o", "name,property,value", "feature@bookmarks,feature@extensible_dataset,feature@large_blocks,feature@encryption,feature@embedded_data,feature@lz4_compress"}
-	out, _, err := h.outputs(ctx, invocation{op: "get", object: h.pools[0], pool: true, args: append(args, h.pools...)})
-	if err != nil && !errors.Is(err, ErrNotExist) && !errors.Is(err, ErrPoolUnavailable) {
+	out, err := h.listFeatures(ctx, h.pools...)
+	if err != nil {
 		return all, err
 	}
-	found := readFeatures(string(out))
+	found := readFeatures(out)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, p := range h.pools {
@@ -224,6 +222,26 @@ func (h *Host) commonFeatures(ctx context.Context) (poolFeatures, error) {
 		all = poolFeatures{
 			all.resume && f.resume, all.bookmarks && f.bookmarks, all.largeBlocks && f.largeBlocks,
 			all.encryption && f.encryption, all.embedded && f.embedded, all.lz4 && f.lz4,
+		}
+	}
+	return all, nil
+}
+
+// listFeatures returns the output of zpool get for the pools that are imported. From OpenZFS 2.2 on, one command
+// for all fails if one is missing, as zpool takes that name for a vdev's. Then each pool gets its own command.
+func (h *Host) listFeatures(ctx context.Context, pools ...string) (all string, err error) {
+	args := []string{"get", "-Hp", "-o", "name,property,value", "feature@bookmarks,feature@extensible_dataset,feature@large_blocks,feature@encryption,feature@embedded_data,feature@lz4_compress"}
+	out, _, err := h.outputs(ctx, invocation{op: "get", object: pools[0], pool: true, args: append(args, pools...)})
+	if err == nil || len(pools) == 1 {
+		if errors.Is(err, ErrNotExist) || errors.Is(err, ErrPoolUnavailable) {
+			return "", nil
+		}
+		return string(out), err
+	}
+	for _, p := range pools {
+		one, err := h.listFeatures(ctx, p)
+		if all += one; err != nil {
+			return "", err
 		}
 	}
 	return all, nil

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/internal/display"
 	"tarn/zfs"
 )
 
@@ -60,8 +61,8 @@ func (d *Damages) look(ctx context.Context) {
 			}
 		}
 		for dataset, n := range count {
-			next[dataset] = fmt.Errorf("pool %s cannot read %d places of the dataset, %s for one: see `zpool status -v %s` and scrub the pool (twice, if the places have gone); "+
-				"what stays is restored by promoting another replica and making this one anew", pool, n, first[dataset], pool)
+			next[dataset] = fmt.Errorf("pool %s cannot read %s of the dataset, %s for one: see `zpool status -v %s` and scrub the pool (twice, if the places have gone); "+
+				"what stays is restored by promoting another replica and making this one anew", pool, display.Plural(n, "place"), first[dataset], pool)
 		}
 	}
 	d.note(next)
