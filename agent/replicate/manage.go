@@ -107,7 +107,8 @@ func (s *state) adoptionObstacle() unmanageable {
 	case strings.HasPrefix(root, d.Name+"/"):
 		return unfitf("dataset %s contains %s, where tarn keeps its own: adopt one that does not", d.Name, root)
 	case f.marks.replica != "" && !s.marked(f.marks) && !s.adoptsOrphan():
-		return unfitf("dataset %s carries the marks of replica %s: unmanage that one, or remove its tarn: properties", d.Name, f.marks.replica)
+		return unfitf("dataset %s carries the marks of replica %s, and may be the backup of another share: name another dataset, for a copy with --into. "+
+			"Only if `tarn replica show %[2]s` does not find it, remove its tarn: properties", d.Name, f.marks.replica)
 	case s.isMemberCopy() && Excluded(*d):
 		return unfitf("dataset %s has %s=on, and tarn leaves it alone: exclude its namesake on the active host, too, or rename one of them", d.Name, naming.Exclude)
 	case f.volume:

@@ -222,7 +222,7 @@ func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 	returns := id != "" && !s.Assigned(id) && replicate.WasOwner(d) || id == "" && replicate.WasFenced(d)
 	switch {
 	case id != "" && !returns:
-		return "belongs to the replica " + id + " of another share", "unmanage that share"
+		return "belongs to the replica " + id + " of another share", "it stays with that share; `zfs rename` can move it out of this tree"
 	case s.excluded[path.Dir(d.Name)]:
 		return "lies below a dataset that is excluded", "move it"
 	case id == "" && s.Predates != nil && !isOff(d.User[naming.Exclude].Value) && s.Predates(d):

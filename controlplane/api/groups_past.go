@@ -97,14 +97,29 @@ func (c *core) cloneGroup(ctx context.Context, v *raftfsm.View, req *tarnv1.Crea
 	place.OnlyHost, place.InPlace = all[i].GetHost(), true
 	verb.Share.InPlace, verb.Share.Tree = true, &tarnv1.Tree{OwnPaths: true}
 	verb.Replica.Dataset = path.Join(all[i].GetPool(), raftfsm.PastDir, req.GetId()[len(req.GetId())-12:])
+	locked := encryptedParts(v, group)
 	if snap != nil {
-		verb.MemberOrigins, err = snapshotOrigins(v, snap, all[i])
+		verb.MemberOrigins, err = snapshotOrigins(v, snap, all[i], locked)
 		return err
 	}
 	verb.MemberOrigins, err = eachMember(ctx, v, group, func(ctx context.Context, m *tarnv1.Share) (*tarnv1.ShareOrigin, error) {
+		if locked(m) {
+			return nil, nil
+		}
 		return c.memberOrigin(ctx, m, v.Beside(m, all[i]), req.GetAt())
 	})
 	return err
+}
+
+// encryptedParts returns a function that reports whether a member is encrypted, or below one that is. A clone leaves
+// those out, because it cannot have a key of its own.
+func encryptedParts(v *raftfsm.View, group *tarnv1.Share) func(*tarnv1.Share) bool {
+	roots := slices.DeleteFunc(v.MembersOf(group), func(m *tarnv1.Share) bool { return !extraspec.Encrypted(m.GetExtraSpecs()) })
+	return func(m *tarnv1.Share) bool {
+		return slices.ContainsFunc(roots, func(root *tarnv1.Share) bool {
+			return strings.HasPrefix(m.GetMemberName()+"/", root.GetMemberName()+"/")
+		})
+	}
 }
 
 // memberOrigin returns the state at a time of a member's replica r, which may be nil, or nil if it was no member then.
@@ -117,18 +132,15 @@ func (c *core) memberOrigin(ctx context.Context, m *tarnv1.Share, r *tarnv1.Repl
 		return nil, nil
 	}
 	state, err := h.newest()
-	if err == nil && extraspec.Encrypted(m.GetExtraSpecs()) {
-		err = gate.Refused("at", "it is encrypted, and a clone could not have a key of its own; name another member, or %s", readAdvice(m, state))
-	}
 	return &tarnv1.ShareOrigin{ShareId: m.GetId(), Guid: state.GetGuid(), TakenAt: state.GetTakenAt()}, err
 }
 
 // snapshotOrigins returns the members' parts of a group's snapshot, beside the replica root.
-func snapshotOrigins(v *raftfsm.View, whole *tarnv1.Snapshot, root *tarnv1.Replica) (all []*tarnv1.ShareOrigin, _ error) {
+func snapshotOrigins(v *raftfsm.View, whole *tarnv1.Snapshot, root *tarnv1.Replica, leftOut func(*tarnv1.Share) bool) (all []*tarnv1.ShareOrigin, _ error) {
 	for _, snap := range v.MemberSnapshots(whole) {
 		m, _ := v.Share(snap.GetShareId())
-		if extraspec.Encrypted(m.GetExtraSpecs()) {
-			return nil, gate.Refused("snapshot_id", "member %s is encrypted, and a clone could not have a key of its own; name the snapshot of another member", quotedName(m))
+		if leftOut(m) {
+			continue
 		}
 		if here, _ := v.InstanceOn(snap.GetId(), v.Beside(m, root).GetId()); here.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
 			return nil, gate.Refused("snapshot_id", "member %s does not have the snapshot there; `tarn group show %s` says why", quotedName(m), m.GetGroupId())

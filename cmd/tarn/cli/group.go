@@ -15,6 +15,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -80,7 +81,7 @@ func (a *app) printGroup(ctx context.Context, group *tarnv1.Share) error {
 		}
 		var copies []string
 		for _, r := range answer.GetReplicas() {
-			if why := display.ReplicaError(r); why != "" {
+			if why := display.ReplicaError(r); why != "" && !isAway(r) {
 				problems = append(problems, fmt.Sprintf("%s on %s: %s", m.GetName(), placeOf(r.GetHost(), r.GetAvailabilityZone()), why))
 			}
 			if !isActive(r) {
@@ -98,6 +99,11 @@ func (a *app) printGroup(ctx context.Context, group *tarnv1.Share) error {
 	return err
 }
 
+// isAway reports whether a replica is on a disk that may be away, and is.
+func isAway(r *tarnv1.Replica) bool {
+	return r.GetOffsite() != nil && r.GetObserved().GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
+}
+
 // placeOf returns the host of host@backend#pool, or the zone for a caller who sees no hosts.
 func placeOf(fullName, zone string) string {
 	host, _, _ := strings.Cut(fullName, "@")
@@ -106,6 +112,9 @@ func placeOf(fullName, zone string) string {
 
 func copyText(r *tarnv1.Replica) string {
 	text := placeOf(r.GetHost(), r.GetAvailabilityZone()) + " " + enumText(r.GetReplicaState())
+	if isAway(r) {
+		text += ", away"
+	}
 	if lag := r.GetObserved().GetLag(); lag != nil {
 		text += " (" + command.ShortDuration(lag.AsDuration()) + ")"
 	}
@@ -148,16 +157,14 @@ func (c *groupPromote) Run(ctx context.Context, a *app, _ *client.Client) error 
 	if _, err := c.promote(ctx, a, group.GetId()+"/"+c.To); err != nil {
 		return err
 	}
-	if c.Wait {
-		if err := a.awaitMembers(ctx, c.waitFlags, group.GetId()); err != nil {
-			return err
-		}
-	}
 	return a.printGroup(ctx, group)
 }
 
-// awaitMembers waits until all members of a group are served.
+// awaitMembers waits until all members of a share's group are served. It returns at once if the share is not that of a group.
 func (a *app) awaitMembers(ctx context.Context, flags waitFlags, id string) error {
+	if s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id}); err != nil || s.GetTree() == nil {
+		return err
+	}
 	a.SetPending("the members are mounted all the same", "`tarn group show "+id+"` lists them")
 	return a.await(ctx, flags, "members", func(ctx context.Context) (progress, error) {
 		s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
@@ -176,6 +183,27 @@ func (a *app) reportMemberStates(ctx context.Context, group *tarnv1.Share, state
 			fmt.Fprintf(a.stderr, "%s stays as it is: it was no member then\n", command.Printable(m.GetName()))
 		case at != nil && !m.GetTree().GetContainer():
 			fmt.Fprintf(a.stderr, "%s gets its state of %s\n", command.Printable(m.GetName()), localText(at))
+		}
+	}
+	return err
+}
+
+// reportUncloned names the encrypted members that the clone of a group lacks. It does nothing for a group that is no clone.
+func (a *app) reportUncloned(ctx context.Context, clone *tarnv1.Share) error {
+	id := clone.GetOrigin().GetShareId()
+	if clone.GetSnapshotId() != "" {
+		snap, err := a.api.Snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: clone.GetSnapshotId()})
+		if id = snap.GetShareId(); err != nil {
+			return err
+		}
+	}
+	if id == "" {
+		return nil
+	}
+	members, err := a.members(ctx, &tarnv1.Share{Id: id, GroupId: id})
+	for _, m := range members {
+		if extraspec.Encrypted(m.GetExtraSpecs()) {
+			fmt.Fprintf(a.stderr, "%s is left out, with the members below it: a clone cannot have a key of its own. Its states are in its directory .zfs/snapshot\n", command.Printable(m.GetName()))
 		}
 	}
 	return err

@@ -107,7 +107,10 @@ func (c *promoteFlags) promote(ctx context.Context, a *app, replica string) (*ta
 		fmt.Fprintln(a.stderr, "it is the active replica already")
 	case c.Wait:
 		a.SetPending("the promotion goes on", "`tarn replica cancel-promotion "+r.GetShareId()+"` stops it")
-		return a.awaitActive(ctx, c.waitFlags, r, answer.GetOpId())
+		r, err = a.awaitActive(ctx, c.waitFlags, r, answer.GetOpId())
+	}
+	if err == nil && c.Wait {
+		err = a.awaitMembers(ctx, c.waitFlags, r.GetShareId())
 	}
 	return r, err
 }

@@ -165,8 +165,10 @@ func (c *replicateCmd) complete(ctx context.Context, a *app, req *tarnv1.Replica
 		}
 	}
 	a.SetPending("the copy is made all the same", "the same command goes on waiting")
-	_, err = a.awaitInSync(ctx, flags, r.GetId())
-	return err
+	if _, err = a.awaitInSync(ctx, flags, r.GetId()); err != nil {
+		return err
+	}
+	return a.awaitMembers(ctx, flags, r.GetShareId())
 }
 
 func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {

@@ -161,10 +161,15 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 		a.reportChosenState(c.At, s.GetOrigin().GetTakenAt())
 	} else if err := a.reportMemberStates(ctx, s, func(m *tarnv1.Share) (*timestamppb.Timestamp, bool) { return m.GetOrigin().GetTakenAt(), true }); err != nil {
 		return err
+	} else if err := a.reportUncloned(ctx, s); err != nil {
+		return err
 	}
 	if c.Wait {
 		a.SetPending("the share is made all the same", "`tarn share delete "+s.GetId()+"` takes it back")
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "share "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Shares.GetShare); err != nil {
+			return err
+		}
+		if err := a.awaitMembers(ctx, c.waitFlags, s.GetId()); err != nil {
 			return err
 		}
 	}
