@@ -126,7 +126,7 @@ func (t *trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*ta
 	}
 	state := []string{prototext.Format(group.GetTree())}
 	for _, as := range all {
-		if as.GetGroupReplicaId() == group.GetReplicaId() && as.GetEstablished() {
+		if as.GetGroupReplicaId() == group.GetReplicaId() && (as.GetEstablished() || t.workers.report(as.GetReplicaId()).GetReady()) {
 			state = append(state, as.GetDataset())
 		}
 	}

@@ -54,6 +54,10 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		a := &tarnv1.InquiryAnswer_Manage{}
 		a.Manage, err = e.foreseeAdoption(ctx, q.Manage)
 		out.Answer = a
+	case *tarnv1.Inquiry_Copies:
+		a := &tarnv1.InquiryAnswer_Copies{}
+		a.Copies, err = e.listCopies(ctx, q.Copies)
+		out.Answer = a
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
 		a.Base, err = e.foreseeBase(ctx, q.Base)

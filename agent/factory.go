@@ -28,6 +28,7 @@ type workerFactory struct {
 	counters *metrics.Agent
 	offsite  *offsiteHost // nil unless the host is off-site
 	order    exportOrder
+	turns    offsite.Turns
 	// These limit how many endpoints are created, and how many replicas are deleted, at once.
 	slots, deletions slots
 }
@@ -35,6 +36,7 @@ type workerFactory struct {
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
 func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters, order: exportOrder{workers: l.workers}}
+	f.turns.Dir, f.turns.Size = cfg.PaceDir(), l.workers.groupSize
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
@@ -62,12 +64,15 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 		return nil, fmt.Errorf("what the storage can do is not known yet: %w", zfs.ErrPoolUnavailable)
 	}
 	f.counters.Follow(as.GetShareId())
+	if as.GetOffsite().GetLentGuid() != 0 {
+		return &lender{storage: f.storage, board: f.pools.board, publish: f.reports.publish, wake: make(signal, 1)}, nil
+	}
 	c := f.common
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
 	c.Cadence, c.Survey, c.Lease = cadence, f.pools.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, &f.order, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
-	c.Pace = &offsite.Pace{Dir: f.lease.cfg.PaceDir(), Pool: as.GetPool()}
+	c.Pace, c.PoolGUID = f.turns.Pace(as.GetPool()), f.pools.Prepared(as.GetPool())
 	if f.offsite != nil {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
 	}

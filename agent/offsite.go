@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"tarn/agent/assigned"
 	"tarn/agent/offsite"
 	"tarn/controlplane/client"
@@ -55,6 +57,9 @@ func (c Config) PaceDir() string {
 	}
 	return c.DataDir
 }
+
+// OffsiteLedger reads the records of an off-site host.
+func OffsiteLedger(cfg Config) (*offsite.Ledger, error) { return offsite.ReadLedger(cfg.offsiteDir()) }
 
 // OpenOffsite gives root the copies on an off-site host. Call done afterwards.
 func OpenOffsite(cfg Config) (local offsite.Local, done func() error, err error) {
@@ -110,6 +115,10 @@ func (o *offsiteHost) admit(set *assigned.Set, answer *tarnv1.AssignmentsRespons
 	if (now.Round(0).Sub(o.started) - now.Sub(o.started)).Abs() > clockJump {
 		return assigned.Change{}, nil, errClockJump
 	}
+	if answer.GetUnknownHost() {
+		o.Drop()
+		return assigned.Change{Revision: set.Revision, Whole: true}, nil, nil
+	}
 	if !answer.GetUnchanged() {
 		o.purges = answer.GetPurges()
 	}
@@ -144,15 +153,11 @@ func (w *workers) callers() (all []*tarnv1.Peer) {
 	return slices.CompactFunc(all, func(a, b *tarnv1.Peer) bool { return a.GetHostId() == b.GetHostId() })
 }
 
-// isRecovered reports whether a replica is being filled from an off-site host.
-func isRecovered(as *tarnv1.Assignment) bool {
-	return as.GetSource() != nil && as.GetSource().GetAddress() == ""
-}
-
-// awaitParents returns how long a group's member in a recovery has to wait for the members above it. Containers
-// would otherwise take their names.
+// awaitParents returns how long a replica has to wait for those of its group above it, when all are made at once: in a
+// recovery, in a clone, or on a pool that has lost them. Containers would otherwise take their names.
 func (w *workers) awaitParents(member *tarnv1.Assignment) time.Duration {
-	if !isRecovered(member) && member.GetCloneSource() == nil {
+	recovered := member.GetRecovering() || member.GetSource() != nil && member.GetSource().GetAddress() == ""
+	if !recovered && member.GetCloneSource() == nil && (!member.GetEstablished() || member.GetMemberName() == "") {
 		return 0
 	}
 	all := w.assignments()
@@ -172,4 +177,41 @@ func (w *workers) poolsOfLocalCopies() []string {
 	}
 	maps.DeleteFunc(needed, func(_ string, is bool) bool { return is })
 	return slices.Collect(maps.Keys(needed))
+}
+
+// groupSize counts the shares of a group that follow their owner on a pool.
+func (w *workers) groupSize(pool, groupID string) (n int) {
+	for _, as := range w.assignments() {
+		if as.GetGroupId() == groupID && as.GetPool() == pool && as.GetRole() == tarnv1.Role_ROLE_SECONDARY {
+			n++
+		}
+	}
+	return n
+}
+
+// maxCopiesAnswer is the size up to which a list of copies fits into a report.
+const maxCopiesAnswer = 3 << 20
+
+// listCopies returns the datasets with states of shares on one pool or on all, except for the active replicas.
+func (e *examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (out *tarnv1.CopiesAnswer, err error) {
+	local := offsite.Local{Dir: e.cfg.offsiteDir(), Engine: e.storage}
+	for _, p := range e.cfg.Pools {
+		if q.GetPool() == "" || q.GetPool() == p.Name {
+			local.Roots = append(local.Roots, p.Name)
+		}
+	}
+	if local.Ledger, err = offsite.ReadLedger(local.Dir); err != nil { // other hosts have none
+		return nil, err
+	}
+	all, away, err := local.Copies(ctx)
+	out = &tarnv1.CopiesAnswer{AbsentPools: away}
+	for _, c := range all {
+		if m := c.Message(time.Duration(e.cfg.Offsite.Hold)); c.Divergent || e.workers.assignment(m.GetReplicaId()).GetRole() != tarnv1.Role_ROLE_ACTIVE {
+			out.Copies = append(out.Copies, m)
+		}
+	}
+	if proto.Size(out) > maxCopiesAnswer {
+		return nil, fmt.Errorf("its %d copies are too many for one answer; name one pool, as HOST#POOL", len(all))
+	}
+	return out, err
 }

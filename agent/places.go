@@ -114,6 +114,14 @@ func Hand(ctx context.Context, cfg Config, dataset string, tree bool) (takeBack 
 	return func() error { return place.Disallow(cfg.rootDir(), dataset, tree) }, nil
 }
 
+// HandNewTree is AllowDataset for a tree that a recovery makes. Root has to allow a directory of the system by itself.
+func HandNewTree(cfg Config, dataset, dir string) error {
+	if cfg.Helper.Socket == "" || place.Handed(cfg.rootDir(), dataset, true) || place.IsSystemPath(dir) {
+		return nil
+	}
+	return AllowDataset(cfg, dataset, dir, true)
+}
+
 // inPlace returns the ids of the assigned replicas that are in place on a pool, by their datasets.
 func (w *workers) inPlace(pool string) map[string]string {
 	ids := map[string]string{}

@@ -104,7 +104,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_resume": able.Resume, "zfs_bookmarks": able.Bookmarks, "zfs_written": able.Written,
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
-		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true,
+		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -124,6 +124,9 @@ const inPlaceFeature = "in_place"
 
 // treePastFeature is the capability to revert and clone trees.
 const treePastFeature = "tree_past"
+
+// recoveryFeature is the capability to list copies, to lend them, and to keep all states that a recovery brings.
+const recoveryFeature = "recovery"
 
 // encryptionFeature is the capability that share types with tarn:encryption=on require.
 const encryptionFeature = extraspec.EncryptionKey

@@ -43,6 +43,8 @@ type trees struct {
 	walked  map[zfs.GUID]walk
 	listed  map[string]listing   // by the name of a container
 	missing map[string]time.Time // since when, by the replica of the member
+	// recovering has the groups that were being recovered at their last visit, by replica.
+	recovering map[string]bool
 }
 
 // lastSurvey says when a tree is to be surveyed again: at due, or as soon as its state differs.
@@ -54,7 +56,7 @@ type lastSurvey struct {
 // run surveys until ctx ends.
 func (t *trees) run(ctx context.Context) error {
 	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, map[zfs.GUID]int64{}
-	t.walked, t.listed = map[zfs.GUID]walk{}, map[string]listing{}
+	t.walked, t.listed, t.recovering = map[zfs.GUID]walk{}, map[string]listing{}, map[string]bool{}
 	for ticker := time.Tick(surveyEvery / 2); ; {
 		select {
 		case <-ctx.Done():
@@ -81,7 +83,11 @@ func (t *trees) run(ctx context.Context) error {
 func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
 	id := group.GetReplicaId()
 	worker, report := t.workers.worker(id), t.workers.report(id)
-	if group.GetRole() == tarnv1.Role_ROLE_SECONDARY {
+	// A recovery may end before the placeholders were furnished, and the first survey would then report them bare.
+	if recovered := t.recovering[id]; group.GetRole() == tarnv1.Role_ROLE_SECONDARY || recovered {
+		if delete(t.recovering, id); group.GetRecovering() {
+			t.recovering[id] = true
+		}
 		return t.furnish(ctx, group, all)
 	}
 	if worker == nil || group.GetGroupReverting() || !report.GetWritable() && report.GetDemoteAck() == nil {

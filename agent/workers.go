@@ -18,6 +18,7 @@ import (
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // factory creates workers, and is notified of their failures and their end.
@@ -29,7 +30,7 @@ type factory interface {
 	left(*tarnv1.Assignment)           // the assignment was removed, and its worker has stopped
 }
 
-// driver runs a replica: its worker alone, or a mirror.Replica around the worker.
+// driver runs a replica: its worker alone, a mirror.Replica around the worker, or a lender, which has no worker.
 type driver interface {
 	Run(context.Context) error
 	Assign(*tarnv1.Assignment)
@@ -176,7 +177,7 @@ func (w *workers) live(ctx context.Context, u *unit) {
 		driver, err := w.factory.make(u.current())
 		if err != nil {
 			w.factory.refused(u.current(), err)
-			w.log.Error("assignment cannot be followed", "replica", u.current().GetReplicaId(), "err", err)
+			w.log.Log(ctx, levelOfRefusal(u.current(), err), "assignment cannot be followed", "replica", u.current().GetReplicaId(), "err", err)
 			if backoff(ctx, failures) != nil {
 				return
 			}
@@ -199,6 +200,14 @@ func (w *workers) live(ctx context.Context, u *unit) {
 			failures++
 		}
 	}
+}
+
+// levelOfRefusal returns the level at which the reason is logged why a replica gets no worker. A disk may be away.
+func levelOfRefusal(a *tarnv1.Assignment, err error) slog.Level {
+	if errors.Is(err, zfs.ErrPoolUnavailable) && (a.GetOffsite() != nil || a.GetRole() == tarnv1.Role_ROLE_DELETING) {
+		return slog.LevelDebug
+	}
+	return slog.LevelError
 }
 
 func (u *unit) assign(a *tarnv1.Assignment) {
@@ -235,7 +244,7 @@ func (u *unit) leave() {
 func (w *workers) recheck(name string) {
 	for _, u := range w.all() {
 		u.mu.Lock()
-		if u.driver != nil && strings.HasPrefix(u.driver.Worker().Dataset()+"/", name+"/") {
+		if u.driver != nil && u.driver.Worker() != nil && strings.HasPrefix(u.driver.Worker().Dataset()+"/", name+"/") {
 			u.restart()
 		}
 		u.mu.Unlock()
@@ -267,8 +276,12 @@ var errNotHere = errors.New("replica is not on this host")
 
 // authorize returns the grant under which another host may pull a replica, or an error if it may not.
 func (w *workers) authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
-	if as, worker := w.find(replicaID); worker != nil && as.GetShareId() == shareID {
-		return worker.Grant(peerHostID)
+	as, d := w.findDriver(replicaID)
+	if l, lends := d.(*lender); lends && as.GetShareId() == shareID {
+		return l.grant(peerHostID)
+	}
+	if d != nil && d.Worker() != nil && as.GetShareId() == shareID {
+		return d.Worker().Grant(peerHostID)
 	}
 	return stream.Grant{}, fmt.Errorf("share %s, replica %s: %w", shareID, replicaID, errNotHere)
 }

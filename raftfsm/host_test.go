@@ -31,7 +31,7 @@ func TestPoolThatHoldsReplicasIsNotForgotten(t *testing.T) {
 	less.Pools = nil
 	n.do(&raftv1.RegisterHost{Host: less})
 	h, _ := n.f.View().Host("h1")
-	if len(h.GetPools()) != 1 || h.GetPools()[0].GetName() != "tank" || h.GetPools()[0].GetHealth() != poolMissing {
+	if len(h.GetPools()) != 1 || h.GetPools()[0].GetName() != "tank" || h.GetPools()[0].GetHealth() != PoolMissing {
 		t.Errorf("pools after one vanished: %v", h.GetPools())
 	}
 	p := n.f.View().ExpandHost(h)

@@ -3,11 +3,13 @@ package raftfsm
 import (
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // SnapshotInfo summarizes a snapshot of the state.
@@ -89,4 +91,17 @@ func RestoredState(w io.Writer, r io.Reader) error {
 	s.unsettle()
 	s.index += RestoredGap
 	return s.write(w)
+}
+
+// AuditOf returns the audit records of a snapshot that has passed InspectSnapshot, oldest first.
+func AuditOf(r io.Reader) (all []*tarnv1.AuditRecord, err error) {
+	s, err := readState(r)
+	if err != nil {
+		return nil, err
+	}
+	v := &View{state: s}
+	for kept := range v.KeptAudit(0) {
+		all = append(all, kept)
+	}
+	return slices.AppendSeq(all, v.AuditRecords(0)), nil
 }

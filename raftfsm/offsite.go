@@ -30,6 +30,12 @@ func usesOffsite(cmd *raftv1.Command) bool {
 		cmd.GetPutJoinToken().GetToken().GetRole() == "offsite"
 }
 
+func usesCopiesOf10(cmd *raftv1.Command) bool {
+	return cmd.GetBeginRecovery().GetWholeHistory() ||
+		slices.ContainsFunc(cmd.GetChangeGroup().GetCopies(), func(c *raftv1.MemberCopy) bool { return c.GetReplicaId() != "" }) ||
+		slices.ContainsFunc(cmd.GetTransitions().GetReplicas(), func(t *raftv1.ReplicaTransition) bool { return len(t.GetRemovedSnapshotIds()) > 0 })
+}
+
 // checkOffsite refuses a new replica that has settings which do not fit the kind of its host.
 func checkOffsite(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
 	switch {
@@ -56,8 +62,52 @@ func (tx *txn) setReplicaOffsite(c *raftv1.SetReplicaOffsite) (*tarnv1.Replica, 
 	}
 	next := proto.CloneOf(old)
 	next.Offsite = offsiteSettings(c.GetOffsite(), !IsOffsite(old))
-	next.Offsite.SyncedAt = old.GetOffsite().GetSyncedAt()
+	if was := old.GetOffsite(); was != nil {
+		next.Offsite.SyncedAt, next.Offsite.PoolGuid, next.Offsite.DeletedSnapshots, next.Offsite.LentGuid = was.GetSyncedAt(), was.GetPoolGuid(), was.GetDeletedSnapshots(), was.GetLentGuid()
+	}
 	return tx.saveReplica(old, next), nil
+}
+
+// notePool records the GUID of the pool of a replica that may be away, unless it has one. It reports whether it did.
+func (tx *txn) notePool(r *tarnv1.Replica, h *tarnv1.Host) bool {
+	pool, _ := poolOf(h, r.GetPool())
+	if tx.s.minVersion < Version10 || !MayBeAway(r) || r.GetOffsite().GetPoolGuid() != "" || pool.GetGuid() == "" {
+		return false
+	}
+	r.Offsite.PoolGuid = pool.GetGuid()
+	return true
+}
+
+// notePools is notePool for the replicas of a host that has registered.
+func (tx *txn) notePools(h *tarnv1.Host) {
+	for _, r := range slices.Collect(tx.s.ReplicasOnHost(h.GetId())) {
+		if !MayBeAway(r) {
+			continue
+		}
+		if next := proto.CloneOf(r); tx.notePool(next, h) {
+			tx.saveReplica(r, next)
+		}
+	}
+}
+
+// maxDeletedSnapshots limits Offsite.deleted_snapshots. The oldest are forgotten, and stay on that replica.
+const maxDeletedSnapshots = 2000
+
+// noteDeletion tells the replicas that may be away of a deleted snapshot. An off-site host notices a deletion by itself,
+// and has to be told only of a state that gets its name back.
+func (tx *txn) noteDeletion(snap *tarnv1.Snapshot) {
+	deleted := &tarnv1.DeletedSnapshot{Id: snap.GetId()}
+	if snap.GetFromHistory() {
+		deleted.FormerName = snap.GetManagedFrom()
+	}
+	for _, r := range tx.s.ReplicasOfShare(snap.GetShareId()) {
+		if tx.s.minVersion >= Version10 && (IsLocalCopy(r) || IsOffsite(r) && deleted.GetFormerName() != "") {
+			next := proto.CloneOf(r)
+			all := append(next.Offsite.DeletedSnapshots, deleted)
+			next.Offsite.DeletedSnapshots = all[max(0, len(all)-maxDeletedSnapshots):]
+			tx.saveReplica(r, next)
+		}
+	}
 }
 
 // makeLocal prepares a replica to become a local copy, as after a promotion and the way back. It reports whether it can be one.

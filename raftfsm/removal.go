@@ -25,6 +25,13 @@ func (s *state) RemovalsOn(hostID string) iter.Seq[*tarnv1.PurgeOrder] {
 	return s.removals.with(removalByHost, &tarnv1.PurgeOrder{HostId: hostID})
 }
 
+// IsFreeID reports whether a replica's id is used by neither a replica nor a removal order.
+func (s *state) IsFreeID(replicaID string) bool {
+	_, exists := s.Replica(replicaID)
+	_, ordered := s.Removal(replicaID)
+	return !exists && !ordered
+}
+
 // Removals yields all removal orders.
 func (v *View) Removals() iter.Seq[*tarnv1.PurgeOrder] { return v.removals.all() }
 

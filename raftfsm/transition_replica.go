@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -125,6 +126,9 @@ func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	}
 	if t.AppliedSizeGib != nil {
 		next.AppliedSizeGib = t.GetAppliedSizeGib()
+	}
+	if ids := t.GetRemovedSnapshotIds(); len(ids) > 0 && MayBeAway(next) {
+		next.Offsite.DeletedSnapshots = slices.DeleteFunc(next.Offsite.DeletedSnapshots, func(s *tarnv1.DeletedSnapshot) bool { return slices.Contains(ids, s.GetId()) })
 	}
 	if t.GetSyncedAt() != nil && MayBeAway(next) {
 		next.Offsite.SyncedAt = t.GetSyncedAt()

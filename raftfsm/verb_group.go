@@ -51,7 +51,7 @@ func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
 	}
 	for _, wanted := range c.GetCopies() {
 		beside, _ := tx.s.Replica(wanted.GetBesideReplicaId())
-		tx.count(members[wanted.GetShareId()] != nil && beside.GetShareId() == group.GetId() && tx.addMemberCopy(members[wanted.GetShareId()], beside))
+		tx.count(members[wanted.GetShareId()] != nil && beside.GetShareId() == group.GetId() && tx.addMemberCopy(members[wanted.GetShareId()], beside, wanted.GetReplicaId()))
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.GetWantedDatasets())) {
 		if r, _ := tx.s.Replica(id); members[r.GetShareId()] != nil {
@@ -120,11 +120,15 @@ func followSpecs(m, group *tarnv1.Share, encrypted bool) {
 }
 
 // addMemberCopy gives a member a copy beside a copy of its group's share. It reports whether that was possible.
-func (tx *txn) addMemberCopy(m *tarnv1.Share, beside *tarnv1.Replica) bool {
+// orphan is the id of a replica whose dataset is there already, or "".
+func (tx *txn) addMemberCopy(m *tarnv1.Share, beside *tarnv1.Replica, orphan string) bool {
 	host, _ := tx.s.Host(beside.GetHostId())
 	asked := &tarnv1.Replica{
 		Id: derivedID(m.GetId(), tx.s.index, beside.GetId()), Pool: beside.GetPool(), Dataset: TreeRoot(beside) + "/" + m.GetMemberName(),
 		Keep: beside.GetKeep(), NoHistory: beside.GetNoHistory(), KeepsEarlier: beside.GetKeepsEarlier(),
+	}
+	if orphan != "" && tx.s.IsFreeID(orphan) {
+		asked.Id = orphan
 	}
 	if asked.Offsite = beside.GetOffsite(); IsOffsite(beside) {
 		asked.Dataset = ""

@@ -59,6 +59,8 @@ func (tx *txn) replaceKeep(r *tarnv1.Replica, old, next string, now bool) {
 	}
 	for _, f := range running {
 		switch {
+		case f.GetRecovered():
+			r.FormerKeeps = append(r.FormerKeeps, f)
 		case f.GetKeep() == next:
 			r.KeepsEarlier = f.GetKeptEarlier()
 		case len(running) >= maxFormerKeeps:

@@ -18,7 +18,11 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 		return nil, err
 	}
 	if other, taken := tx.s.HostByName(next.GetName()); taken && other.GetId() != next.GetId() {
-		return nil, refuse(AlreadyExists, "name", "host %s is named %q; give this one another name", other.GetId(), next.GetName())
+		advice := ""
+		if tx.s.minVersion >= Version8 { // see refusalHash
+			advice = ", or run `tarn host remove " + other.GetName() + "` if that one is lost for good"
+		}
+		return nil, refuse(AlreadyExists, "name", "host %s is named %q; give this one another name%s", other.GetId(), next.GetName(), advice)
 	}
 	old, exists := tx.s.Host(next.GetId())
 	next.AdminState, next.DisabledReason = tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED, ""
@@ -36,6 +40,7 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	next.CreatedAt, next.UpdatedAt, next.Revision = old.GetCreatedAt(), old.GetUpdatedAt(), old.GetRevision()
 	next.Purges, next.DrainEndsAddresses, next.DrainTarget = old.GetPurges(), old.GetDrainEndsAddresses(), old.GetDrainTarget()
 	tx.renamePools(next)
+	tx.notePools(next)
 	tx.keepUsedPools(old, next)
 	return tx.saveHost(old, next), nil
 }
@@ -136,9 +141,8 @@ func (tx *txn) checkDomains(old, next *tarnv1.Host) *Error {
 	return nil
 }
 
-// poolMissing is the health of a pool that holds replicas but that its host does not
-// see any more.
-const poolMissing = "MISSING"
+// PoolMissing is the health of a pool that holds replicas, and that its host's configuration no longer has.
+const PoolMissing = "MISSING"
 
 func (tx *txn) keepUsedPools(old, next *tarnv1.Host) {
 	for _, p := range old.GetPools() {
@@ -146,7 +150,7 @@ func (tx *txn) keepUsedPools(old, next *tarnv1.Host) {
 			continue
 		}
 		gone := proto.CloneOf(p)
-		gone.Health, gone.FreeCapacityGib = poolMissing, 0
+		gone.Health, gone.FreeCapacityGib = PoolMissing, 0
 		next.Pools = append(next.Pools, gone)
 	}
 }

@@ -1,9 +1,14 @@
 package raftfsm
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -14,15 +19,36 @@ import (
 // Recovering reports whether the share's owner is being filled from an off-site replica.
 func Recovering(s *tarnv1.Share) bool { return s.GetFencing().GetRecoveringFrom() != "" }
 
+// RecoveryCapability is the capability of a host whose agent can list its copies, and keeps all states that it recovers.
+const RecoveryCapability = "recovery"
+
+// RecoveredFor is how long the states that a recovery has brought back are kept, whatever the policy says.
+const RecoveredFor = 30 * 24 * time.Hour
+
+// WasRecovered reports whether a replica was filled by a recovery whose states it still protects.
+func WasRecovered(r *tarnv1.Replica) bool {
+	return slices.ContainsFunc(r.GetFormerKeeps(), (*tarnv1.FormerKeep).GetRecovered)
+}
+
+// Lends reports whether a replica only stands for the copy of another share.
+func Lends(r *tarnv1.Replica) bool { return r.GetOffsite().GetLentGuid() != 0 }
+
 func (tx *txn) beginRecovery(c *raftv1.BeginRecovery) (*tarnv1.Replica, *Error) {
+	found, err := tx.addFound(c)
+	if err != nil {
+		return nil, err
+	}
 	from, _ := tx.s.Replica(c.GetFromReplicaId())
 	s, _ := tx.s.Share(from.GetShareId())
-	if !IsOffsite(from) || !HasData(from) || IsMember(s) {
+	if !IsOffsite(from) && !Lends(from) || !HasData(from) || IsMember(s) {
 		return nil, refuse(FailedPrecondition, "id", "is no complete off-site replica of a share or of a whole group")
 	}
 	host, _, err := tx.placement(&tarnv1.Replica{HostId: c.GetHostId(), Pool: c.GetPool()})
 	if err != nil {
 		return nil, err
+	}
+	if c.GetWholeHistory() {
+		tx.withdrawOrders(from.GetHostId())
 	}
 	all := []*tarnv1.Share{s}
 	if s.GetTree() != nil {
@@ -30,7 +56,7 @@ func (tx *txn) beginRecovery(c *raftv1.BeginRecovery) (*tarnv1.Replica, *Error) 
 	}
 	for _, m := range all {
 		if source := tx.s.Beside(m, from); HasData(source) {
-			err = tx.recoverShare(m, source, host, c)
+			err = tx.recoverShare(m, source, host, c, found[m.GetId()])
 		} else { // no data of this member are left
 			owner, _ := tx.owner(m)
 			tx.removeReplica(owner)
@@ -45,11 +71,11 @@ func (tx *txn) beginRecovery(c *raftv1.BeginRecovery) (*tarnv1.Replica, *Error) 
 }
 
 // recoverShare makes a replica on host h the owner of s, to be filled from source. An owner that is being filled
-// there already keeps its data.
-func (tx *txn) recoverShare(s *tarnv1.Share, source *tarnv1.Replica, h *tarnv1.Host, c *raftv1.BeginRecovery) (err *Error) {
+// there already keeps its data. found may be nil.
+func (tx *txn) recoverShare(s *tarnv1.Share, source *tarnv1.Replica, h *tarnv1.Host, c *raftv1.BeginRecovery, found *raftv1.FoundCopy) (err *Error) {
 	owner, _ := tx.owner(s)
 	if !Recovering(s) || owner.GetHostId() != h.GetId() || owner.GetPool() != c.GetPool() {
-		if owner, err = tx.addHeir(s, owner, source, h, c.GetPool()); err != nil {
+		if owner, err = tx.addHeir(s, heirOf(s, owner, source, c, found), h, found != nil); err != nil {
 			return err
 		}
 	} else if s.GetFencing().GetRecoveringFrom() == source.GetId() && c.GetEpochs()[s.GetId()] <= s.GetFencing().GetEpoch() {
@@ -64,25 +90,44 @@ func (tx *txn) recoverShare(s *tarnv1.Share, source *tarnv1.Replica, h *tarnv1.H
 	clearProgress(f)
 	settle(f)
 	tx.nextEpoch(f, 0)
-	f.UnknownReplicas = nil
+	if f.UnknownReplicas = nil; c.GetWholeHistory() {
+		f.RecoveryGoal = cmp.Or(found.GetGoal(), &tarnv1.RecoveryGoal{})
+	}
 	tx.saveShare(s, next)
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
-		if r.GetId() != owner.GetId() && !MayBeAway(r) {
+		if r.GetId() != owner.GetId() && (!MayBeAway(r) || IsLocalCopy(r) && !Lends(r) && c.GetWholeHistory()) {
 			tx.removeReplica(r) // a dataset that turns up again is an orphan
 		}
 	}
 	return nil
 }
 
-// addHeir adds the replica that takes the place of a lost owner. It has that one's name below its own pool, and
-// the policy of the off-site replica, so that the history comes back, too.
-func (tx *txn) addHeir(s *tarnv1.Share, lost, source *tarnv1.Replica, h *tarnv1.Host, pool string) (*tarnv1.Replica, *Error) {
-	asked := &tarnv1.Replica{Id: derivedID(s.GetId(), tx.s.index), HostId: h.GetId(), Pool: pool, Keep: source.GetKeep()}
+// heirOf describes the replica that takes the place of a lost owner. It has that one's name below its own pool. Below
+// Version10 it has the policy of the off-site replica, so that the history comes back, too.
+func heirOf(s *tarnv1.Share, lost, source *tarnv1.Replica, c *raftv1.BeginRecovery, found *raftv1.FoundCopy) *tarnv1.Replica {
+	heir := &tarnv1.Replica{HostId: c.GetHostId(), Pool: c.GetPool(), Keep: source.GetKeep()}
 	if below, named := strings.CutPrefix(lost.GetDataset(), lost.GetPool()+"/"); named {
-		asked.Dataset = pool + "/" + below
+		heir.Dataset = c.GetPool() + "/" + below
 	}
+	switch {
+	case found != nil && s.GetTree().GetContainer():
+		heir.Keep, heir.Container = found.GetKeep(), found.GetDataset()
+	case found != nil:
+		heir.Keep, heir.Dataset = found.GetKeep(), found.GetDataset()
+	case c.GetWholeHistory():
+		heir.Keep = lost.GetKeep()
+	}
+	return heir
+}
+
+// addHeir adds the new owner. With renamed, it may take the name of a lost replica of its own group.
+func (tx *txn) addHeir(s *tarnv1.Share, asked *tarnv1.Replica, h *tarnv1.Host, renamed bool) (*tarnv1.Replica, *Error) {
+	asked.Id = derivedID(s.GetId(), tx.s.index)
 	for r := range tx.s.ReplicasOnHost(h.GetId()) {
-		if asked.GetDataset() != "" && r.GetDataset() == asked.GetDataset() && r.GetShareId() != s.GetId() {
+		if asked.GetDataset() == "" || r.GetDataset() != asked.GetDataset() || r.GetShareId() == s.GetId() {
+			continue
+		}
+		if other, _ := tx.s.Share(r.GetShareId()); !renamed || s.GetGroupId() == "" || other.GetGroupId() != s.GetGroupId() || r.GetRevision() == tx.s.index {
 			return nil, refuse(AlreadyExists, "host", "dataset %s of host %s is replica %s already; choose another pool", r.GetDataset(), h.GetName(), r.GetId())
 		}
 	}
@@ -105,19 +150,36 @@ func (tx *txn) endRecovery(c *raftv1.EndRecovery) *Error {
 		if head == 0 {
 			return refuse(FailedPrecondition, "heads", "share %q is not filled yet", m.GetName())
 		}
-		next := changeShare(m)
-		f := next.GetFencing()
-		settle(f)
-		tx.nextEpoch(f, head)
-		f.RecoveringFrom, f.FsidEpoch, next.AccessRevision = "", f.GetEpoch(), tx.s.index
-		tx.saveShare(m, next)
-		old, _ := tx.owner(m)
-		owner := tx.changeReplica(old)
-		owner.Status, owner.LaunchedAt, owner.HeadGuid = tarnv1.Status_STATUS_REPLICATION_CHANGE, tx.now, head
-		tx.putReplica(owner)
-		for _, i := range slices.Collect(tx.s.instancesOn(owner.GetId())) {
-			tx.settleInstance(i)
-		}
+		tx.finishRecovery(m, head)
 	}
 	return nil
+}
+
+// finishRecovery starts the first epoch of a recovered share. If its goal is an earlier state than head, a revert follows.
+func (tx *txn) finishRecovery(s *tarnv1.Share, head uint64) {
+	goal := s.GetFencing().GetRecoveryGoal()
+	source, _ := tx.s.Replica(s.GetFencing().GetRecoveringFrom())
+	next := changeShare(s)
+	f := next.GetFencing()
+	settle(f)
+	tx.nextEpoch(f, head)
+	f.RecoveringFrom, f.RecoveryGoal, f.FsidEpoch, next.AccessRevision = "", nil, f.GetEpoch(), tx.s.index
+	next = tx.saveShare(s, next)
+	old, _ := tx.owner(s)
+	owner := tx.changeReplica(old)
+	owner.Status, owner.LaunchedAt, owner.HeadGuid = tarnv1.Status_STATUS_REPLICATION_CHANGE, tx.now, head
+	if goal != nil {
+		until := timestamppb.New(tx.now.AsTime().Add(RecoveredFor))
+		owner.FormerKeeps = append(owner.FormerKeeps, &tarnv1.FormerKeep{Keep: extraspec.KeepNone, KeptEarlier: true, Recovered: true, Until: until})
+	}
+	tx.putReplica(owner)
+	for _, i := range slices.Collect(tx.s.instancesOn(owner.GetId())) {
+		tx.settleInstance(i)
+	}
+	if goal.GetGuid() != 0 && goal.GetGuid() != head {
+		tx.beginRevert(next, goal.GetGuid(), goal.GetTakenAt())
+	}
+	if Lends(source) {
+		tx.dropReplica(source)
+	}
 }

@@ -218,6 +218,10 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 	} else if IsLocalCopy(asked) {
 		r.Offsite = offsiteSettings(asked.GetOffsite(), true)
 	}
+	if guid := asked.GetOffsite().GetPoolGuid(); guid != "" && MayBeAway(r) && tx.s.minVersion >= Version10 {
+		r.Offsite.PoolGuid = guid // a member's copy belongs on the pool of its group's
+	}
+	tx.notePool(r, h)
 	return r
 }
 

@@ -144,6 +144,9 @@ func (tx *txn) deleteSnapshot(c *raftv1.DeleteSnapshot) (*tarnv1.Snapshot, *Erro
 	if err := tx.checkSnapshotDeletable(snap, c.GetForce()); err != nil {
 		return nil, err
 	}
+	if !snap.GetDeleting() {
+		tx.noteDeletion(snap)
+	}
 	next := proto.CloneOf(snap)
 	next.Deleting = true
 	next = tx.saveSnapshot(snap, next)

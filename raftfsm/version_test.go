@@ -108,6 +108,9 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 		"weeks from now on":   &raftv1.SetShareSpecs{Promise: &tarnv1.Share{ExtraSpecs: weeks}},
 		"weeks of a type":     &raftv1.PutShareType{ShareType: &tarnv1.ShareType{ExtraSpecs: weeks}},
 		"months of a replica": &raftv1.CreateReplica{Replica: &tarnv1.Replica{Keep: "6mo:1d"}},
+		"a whole history":     &raftv1.BeginRecovery{WholeHistory: true},
+		"an orphan's id":      &raftv1.ChangeGroup{Copies: []*raftv1.MemberCopy{{ReplicaId: "r"}}},
+		"a removed snapshot":  &raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{RemovedSnapshotIds: []string{"s"}}}},
 		"30 days after 7":     &raftv1.SetReplicaKeep{Keep: "28d:7d,360d:30d"},
 	} {
 		if got := VersionOf(wrap(t, verb)); got != Version10 {

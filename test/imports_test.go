@@ -15,7 +15,7 @@ import (
 var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
 	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/notify", "controlplane/problem", "controlplane/schedule", "controlplane/workflow",
-		"controlplane/web", "agent", "agent/lease", "agent/offsite", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
+		"controlplane/web", "agent", "agent/lease", "agent/naming", "agent/offsite", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
 	"docs":                {},
 	"controlplane/pair":   {"controlplane/consensus", "proto/tarn/v1"},
 	"controlplane/notify": {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
@@ -37,7 +37,7 @@ var arrows = map[string][]string{
 	"controlplane/problem":    {"proto/tarn/v1"},
 	"controlplane/audit":      {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/assignment": {"raftfsm", "proto/tarn/v1", "controlplane/schedule"},
-	"controlplane/backup":     {"raftfsm"},
+	"controlplane/backup":     {"raftfsm", "proto/tarn/v1"},
 	"controlplane/client":     {"proto/tarn/v1"},
 	"controlplane/consensus":  {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1", "controlplane/identity"},
 	"controlplane/identity":   {},
@@ -66,7 +66,7 @@ var arrows = map[string][]string{
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
-	"agent/offsite":               {"agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/offsite":               {"agent/home", "agent/naming", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/home":                  {"agent/naming", "agent/place", "zfs"},
 	"agent/place":                 {"agent/naming", "zfs"},
 	"agent/units":                 {"zfs"},

@@ -47,6 +47,8 @@ type Tracked struct {
 	Replica string
 	Dataset string
 	Epoch   uint64
+	// Group is the same for replicas whose heads have to be of one moment. They are due together. Optional.
+	Group string
 	// Catalog caches the dataset's versions. The Cadence adds those that it lists or creates. It may
 	// be nil if the caller does not need them.
 	Catalog *catalog.Catalog
@@ -167,7 +169,7 @@ func (c *Cadence) Set(t Tracked) {
 	e, ok := c.all[t.Replica]
 	if ok && e.Epoch == t.Epoch && e.Dataset == t.Dataset && e.Share == t.Share {
 		if e.Every == t.Every && slices.Equal(e.Peers, t.Peers) && slices.Equal(e.Wanted, t.Wanted) && maps.Equal(e.Resyncs, t.Resyncs) &&
-			e.History == t.History && e.Renewals == t.Renewals {
+			e.History == t.History && e.Renewals == t.Renewals && e.Group == t.Group {
 			e.Notify = t.Notify
 			return
 		}
@@ -179,7 +181,7 @@ func (c *Cadence) Set(t Tracked) {
 		}
 		// Leave the fields that identify the dataset alone, because a running batch reads them.
 		e.Every, e.Peers, e.Wanted, e.Resyncs, e.Notify = t.Every, t.Peers, t.Wanted, t.Resyncs, t.Notify
-		e.History, e.Renewals = t.History, t.Renewals
+		e.History, e.Renewals, e.Group = t.History, t.Renewals, t.Group
 	} else {
 		t.Catalog = cmp.Or(t.Catalog, new(catalog.Catalog))
 		e = &entry{Tracked: t}
@@ -291,6 +293,7 @@ func (c *Cadence) dueEntries(now time.Time) []*entry {
 	defer c.mu.Unlock()
 	var list []*entry
 	c.hurrySets(now)
+	c.hurryGroups(now)
 	for _, e := range c.all {
 		// A due time more than one interval ahead means that the wall clock jumped back; it counts as
 		// due.

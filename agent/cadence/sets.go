@@ -51,3 +51,18 @@ func wholeSet(batch []pending, due []*entry) []pending {
 }
 
 func (p pending) inSet() bool { return p.name == p.e.together }
+
+// hurryGroups makes all replicas of a group due if one is. The caller holds Cadence.mu.
+func (c *Cadence) hurryGroups(now time.Time) {
+	due := map[string]bool{}
+	for _, e := range c.all {
+		if e.Group != "" && !e.due.After(now) {
+			due[e.Group] = true
+		}
+	}
+	for _, e := range c.all {
+		if due[e.Group] {
+			e.due = time.Time{}
+		}
+	}
+}

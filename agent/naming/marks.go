@@ -34,6 +34,8 @@ const (
 	MarkQuotas = "tarn:quotas"
 	// MarkPlace is the agent's base, on a dataset in place. Several agents may share a pool.
 	MarkPlace = "tarn:place"
+	// MarkMoment is a time, in seconds since 1970, of which all copies of the dataset's group on this pool have the state.
+	MarkMoment = "tarn:moment"
 	// MarkTree is the id of the share group, on a dataset in place.
 	MarkTree = "tarn:tree"
 )

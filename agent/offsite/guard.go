@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/retention"
@@ -90,9 +91,22 @@ func (g *Guard) Admit(now time.Time, asked []*tarnv1.Assignment, purges []*tarnv
 		}
 	}
 	maps.DeleteFunc(g.ledger.Replicas, func(id string, e *Entry) bool { _, assigned := reports[id]; return e.Destroyed && !assigned })
-	g.ledger.Orders, g.ledger.Contact = h.orders, g.now.Truncate(g.cfg.Silence/100)
+	for id, e := range g.ledger.Replicas {
+		if _, assigned := reports[id]; !assigned && e.Left.IsZero() {
+			e.Left = g.now
+		}
+	}
+	g.ledger.Orders, g.ledger.Contact, g.ledger.Dropped = h.orders, g.now.Truncate(g.cfg.Silence/100), false
 	g.save()
 	return admitted, due
+}
+
+// Drop notes an answer of a cluster that does not know this host. That is no contact, and lets no hold time end.
+func (g *Guard) Drop() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.ledger.Dropped = true
+	g.save()
 }
 
 // save writes the ledger. If that fails, hold times begin anew after a restart, which destroys nothing.
@@ -107,22 +121,44 @@ func (g *Guard) save() {
 // secondary below the base dataset needs, so that no other field can do harm.
 func (h hearing) admit(a *tarnv1.Assignment, said *tarnv1.ReplicaReport) *tarnv1.Assignment {
 	own := &tarnv1.Assignment{ReplicaId: a.GetReplicaId(), ShareId: a.GetShareId(), Pool: a.GetPool(), Role: a.GetRole(), Epoch: a.GetEpoch(), Established: a.GetEstablished()}
+	if a.GetOffsite().GetLentGuid() != 0 && a.GetRole() == tarnv1.Role_ROLE_SECONDARY { // it only reads
+		own.Offsite, own.Peers, own.Encrypted = a.GetOffsite(), a.GetPeers(), a.GetEncrypted()
+		return own
+	}
 	e := cmp.Or(h.ledger.Replicas[a.GetReplicaId()], &Entry{})
 	h.ledger.Replicas[a.GetReplicaId()], e.ShareName = e, cmp.Or(e.ShareName, a.GetShareName())
 	e.Destroyed = a.GetRole() == tarnv1.Role_ROLE_DELETING && h.isDue(tarnv1.HeldOrderKind_HELD_ORDER_KIND_DELETION, a, "", a.GetPool())
+	if o := h.orders[orderKey(tarnv1.HeldOrderKind_HELD_ORDER_KIND_DELETION, a, "", a.GetPool())]; o != nil {
+		e.Left, e.LeftTold = o.Heard, true
+	}
 	switch {
 	case e.Destroyed:
 		return own
 	case a.GetRole() != tarnv1.Role_ROLE_SECONDARY:
 		return nil
 	}
-	e.ShareName, h.complete[a.GetReplicaId()] = a.GetShareName(), a.GetEstablished()
+	h.complete[a.GetReplicaId()] = a.GetEstablished()
+	e.follow(a)
 	h.sample(e, zfs.GUID(said.GetHeadGuid()))
 	own.ShareName, own.Source, own.Peers, own.Lineage, own.Encrypted = a.GetShareName(), a.GetSource(), a.GetPeers(), a.GetLineage(), a.GetEncrypted()
 	own.Offsite, own.Options, own.ResyncGeneration, own.ProtectedGuids = a.GetOffsite(), a.GetOptions(), a.GetResyncGeneration(), a.GetProtectedGuids()
 	own.SizeGib, own.Rpo, own.ReplicationType = a.GetSizeGib(), a.GetRpo(), tarnv1.ReplicationType_REPLICATION_TYPE_DR
+	own.GroupId, own.Reverting = a.GetGroupId(), a.GetReverting()
 	own.Keep, own.Snapshots, own.RemovedSnapshots = h.policy(a, e), a.GetSnapshots(), h.removedSnapshots(a, e, said)
 	return own
+}
+
+// follow records how the cluster describes a replica that it updates. An assignment without a label may come from an old
+// backup, unless the cluster has never sent one.
+func (e *Entry) follow(a *tarnv1.Assignment) {
+	if a.GetLabel() == nil && e.Label != nil {
+		return
+	}
+	if !e.Left.IsZero() { // it is taken up again, and a full hold time begins for all its states
+		e.Left, e.LeftTold, e.Heads = time.Time{}, false, nil
+	}
+	e.ShareName = a.GetShareName()
+	e.Label, _ = proto.MarshalOptions{Deterministic: true}.Marshal(a.GetLabel()) // it has just been decoded
 }
 
 // subject is an assignment or a purge.
@@ -131,10 +167,14 @@ type subject interface {
 	GetReplicaId() string
 }
 
+func orderKey(kind tarnv1.HeldOrderKind, about subject, detail string, extra any) string {
+	return fmt.Sprint(about.GetReplicaId(), " ", kind.Number(), " ", detail, " ", extra)
+}
+
 // isDue notes that the cluster upholds an order, and reports whether its hold time has passed or root has released
 // it. extra tells it from other orders with the same detail.
 func (h hearing) isDue(kind tarnv1.HeldOrderKind, about subject, detail string, extra any) bool {
-	key := fmt.Sprint(about.GetReplicaId(), " ", kind.Number(), " ", detail, " ", extra)
+	key := orderKey(kind, about, detail, extra)
 	o := cmp.Or(h.ledger.Orders[key], &Order{Kind: kind, ShareID: about.GetShareId(), ReplicaID: about.GetReplicaId(), Detail: detail, Heard: h.now})
 	if e := h.ledger.Replicas[about.GetReplicaId()]; e != nil {
 		o.ShareName = e.ShareName
@@ -174,14 +214,21 @@ func (r Rule) coveredBy(other Rule) bool {
 }
 
 // removedSnapshots returns the users' snapshots that a has not listed for the hold time. Each is forgotten when
-// the worker has removed it.
+// the worker has removed it. A recovery withdraws their deletion.
 func (h hearing) removedSnapshots(a *tarnv1.Assignment, e *Entry, said *tarnv1.ReplicaReport) (removed []*tarnv1.WantedSnapshot) {
 	listed := map[string]bool{}
 	for _, s := range a.GetSnapshots() {
 		listed[s.GetSnapshotId()] = true
 	}
+	if a.GetSource() == nil && len(a.GetPeers()) > 0 || e.Snapshots == nil {
+		e.Snapshots = map[string]bool{}
+	}
+	asked := map[string]*tarnv1.WantedSnapshot{}
+	for _, s := range a.GetRemovedSnapshots() {
+		asked[s.GetSnapshotId()], e.Snapshots[s.GetSnapshotId()] = s, true
+	}
 	for _, s := range said.GetSnapshots() {
-		if s.GetRemoved() {
+		if s.GetRemoved() && asked[s.GetSnapshotId()] == nil {
 			delete(e.Snapshots, s.GetSnapshotId())
 		}
 	}
@@ -190,7 +237,7 @@ func (h hearing) removedSnapshots(a *tarnv1.Assignment, e *Entry, said *tarnv1.R
 			continue
 		}
 		if h.isDue(tarnv1.HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT, a, id, "") {
-			removed = append(removed, &tarnv1.WantedSnapshot{SnapshotId: id})
+			removed = append(removed, cmp.Or(asked[id], &tarnv1.WantedSnapshot{SnapshotId: id}))
 		}
 		listed[id] = true
 	}

@@ -196,24 +196,45 @@ func TestBackupsAndNotificationsOfAQuarter(t *testing.T) {
 	})
 }
 
-func TestPaceKeepsHoursPausesAndEjection(t *testing.T) {
-	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
-		p, a := &Pace{Dir: dir, Pool: "p"}, &tarnv1.Assignment{Offsite: &tarnv1.Offsite{}}
-		a.Offsite.Hours = time.Now().Add(time.Hour).Format("15:04-") + time.Now().Add(9*time.Hour).Format("15:04")
-		if p.Take(a, true) == 0 {
-			t.Error("it pulls outside its hours")
+func TestRecoveredPolicyKeepsAllThatTheRulesKeep(t *testing.T) {
+	newDir := t.TempDir
+	rapid.Check(t, func(t *rapid.T) {
+		b := newBox(t, newDir())
+		for _, keep := range rapid.SliceOfN(rapid.SampledFrom([]string{"1h:all", "48h:1h,30d:1d", "90d:1d,365d:30d", "30d:5h", "4w:1w", "none"}), 1, 4).Draw(t, "policies") {
+			b.hear(time.Hour, secondary(keep))
 		}
-		if <-time.After(time.Hour); p.Take(a, false) != 0 {
-			t.Fatal("it does not pull within its hours")
+		for _, e := range b.ledger.Replicas {
+			if len(e.Rules) == 0 {
+				continue
+			}
+			if _, err := extraspec.ParseKeep(e.policy()); err != nil {
+				t.Fatalf("%v gives %q: %v", e.Rules, e.policy(), err)
+			}
+			got := secondary(e.policy()).GetKeep().GetRules()
+			for _, r := range e.Rules {
+				if !slices.ContainsFunc(got, func(k *tarnv1.KeepRule) bool {
+					return r.coveredBy(Rule{k.GetUpTo().AsDuration(), k.GetEvery().AsDuration()})
+				}) {
+					t.Fatalf("%q lacks %v", e.policy(), r)
+				}
+			}
 		}
-		lock, err := LockPool(t.Context(), dir, "p", func() { p.Rest(true) })
-		if err != nil || p.Take(a, false).Round(time.Minute) != time.Hour || p.Take(a, true) != lockedPause {
-			t.Fatalf("it neither rests nor waits for the ejection: %v", err)
-		}
-		if lock.Close() != nil || p.Take(a, true) != 0 {
-			t.Error("a resync waits")
-		}
-		p.Rest(false)
 	})
+}
+
+func TestStoppedCopyIsNotedUntilItIsTakenUpAgain(t *testing.T) {
+	b, labelled := newBox(t, t.TempDir()), secondary("90d:1d")
+	labelled.Label = &tarnv1.CopyLabel{Name: "home", Path: "/home"}
+	b.hear(0, labelled)
+	b.Admit(b.now, nil, nil)
+	b.Drop()
+	if b.boot(); len(b.ledger.Stopped()) != 1 || !b.ledger.Dropped {
+		t.Fatalf("after a restart: %+v", b.ledger)
+	}
+	if b.hear(time.Hour, secondary("90d:1d")); b.ledger.Dropped || len(b.ledger.Stopped()) != 1 || b.ledger.Stopped()[0].label().GetPath() != "/home" {
+		t.Fatalf("an assignment from an old backup has changed the record: %+v", b.ledger)
+	}
+	if b.hear(time.Hour, labelled); len(b.ledger.Stopped()) != 0 || b.Hold(labelled.GetReplicaId()).From != 0 {
+		t.Errorf("it is not taken up with a full hold time: %+v", b.ledger)
+	}
 }

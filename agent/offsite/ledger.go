@@ -10,10 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/retention"
 	"tarn/internal/durable"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -33,9 +36,11 @@ type Ledger struct {
 	// Contact is when the cluster last answered.
 	Contact time.Time `json:"contact,omitzero"`
 	// SilenceTold is when the last notification about the present silence was sent.
-	SilenceTold time.Time         `json:"silence_told,omitzero"`
-	Replicas    map[string]*Entry `json:"replicas"`
-	Orders      map[string]*Order `json:"orders"`
+	SilenceTold time.Time `json:"silence_told,omitzero"`
+	// Dropped means that the cluster answers, and does not know this host.
+	Dropped  bool              `json:"dropped,omitempty"`
+	Replicas map[string]*Entry `json:"replicas"`
+	Orders   map[string]*Order `json:"orders"`
 }
 
 // Entry is the record of one replica. It stays when the replica's assignment ends, until its data are destroyed.
@@ -51,6 +56,54 @@ type Entry struct {
 	Backup string `json:"backup,omitempty"`
 	// Destroyed means that its deletion is being carried out.
 	Destroyed bool `json:"destroyed,omitempty"`
+	// Label is an encoded tarnv1.CopyLabel.
+	Label []byte `json:"label,omitempty"`
+	// Left is when the cluster stopped updating the replica, or ordered its deletion. LeftTold means that this needs no
+	// more notification.
+	Left     time.Time `json:"left,omitzero"`
+	LeftTold bool      `json:"left_told,omitempty"`
+}
+
+// label returns the replica's label, or nil.
+func (e *Entry) label() *tarnv1.CopyLabel {
+	label := &tarnv1.CopyLabel{}
+	if len(e.Label) == 0 || proto.Unmarshal(e.Label, label) != nil {
+		return nil
+	}
+	return label
+}
+
+// policy returns a retention policy that keeps all that the entry's rules keep, or "" if it has none.
+func (e *Entry) policy() string {
+	var texts []string
+	var older Rule
+	for _, r := range slices.Backward(e.Rules) {
+		if older.UpTo > 0 && r.coveredBy(older) {
+			continue
+		}
+		if older.UpTo > 0 && (r.UpTo == older.UpTo || r.Every > older.Every) { // distances have to grow with the ages
+			r.Every = commonDivisor(r.Every, older.Every)
+		}
+		if r.UpTo == older.UpTo {
+			texts = texts[1:]
+		}
+		texts, older = slices.Insert(texts, 0, retention.RuleText(r.UpTo, r.Every)), r
+	}
+	return strings.Join(texts, ",")
+}
+
+// commonDivisor returns the largest distance whose boundaries include those of a and b. 0 stands for every state.
+func commonDivisor(a, b time.Duration) time.Duration {
+	if a <= 0 || b <= 0 {
+		return 0
+	}
+	for b > 0 {
+		a, b = b, a%b
+	}
+	if a < time.Second {
+		return 0
+	}
+	return a
 }
 
 // Rule is one rule of a retention policy.

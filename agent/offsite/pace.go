@@ -8,8 +8,10 @@ import (
 	"syscall"
 	"time"
 
+	"tarn/agent/replicate"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 const (
@@ -21,13 +23,20 @@ const (
 	lockedPause = 5 * time.Second
 )
 
-// Pace decides when one off-site replica pulls. During a catch-up it holds a shared lock, which LockPool waits for.
-// It implements replicate.Pace.
+// Pace decides when one replica that may be away pulls. During a catch-up it holds a shared lock, which LockPool waits
+// for. It implements replicate.Pace.
 type Pace struct {
-	Dir, Pool string
+	turns *Turns
+	pool  string
+	lock  *os.File
 
-	lock     *os.File
-	caughtUp time.Time
+	// Turns.mu guards the other fields.
+	replicate.Standing
+	group *group // nil unless the replica takes turns
+	// goal is the snapshot up to which the replica pulls in its group's turn; 0 for the newest.
+	goal zfs.GUID
+	// due means that it has yet to finish the turn, and busy that it is working on that.
+	due, busy bool
 }
 
 func hoursOf(a *tarnv1.Assignment) extraspec.Hours {
@@ -35,38 +44,85 @@ func hoursOf(a *tarnv1.Assignment) extraspec.Hours {
 	return hours
 }
 
+// pauseOf returns how long a replica rests after it has caught up.
+func pauseOf(a *tarnv1.Assignment) time.Duration {
+	pause := min((cmp.Or(a.GetOffsite().GetRpo().AsDuration(), extraspec.OffsiteRPO)-hoursOf(a).Gap())/pullsPerRPO, longestPause)
+	if a.GetOffsite().GetLocal() {
+		return min(pause, localPause)
+	}
+	return pause
+}
+
 // Open reports whether the replica's hours allow transfers now.
 func (p *Pace) Open(a *tarnv1.Assignment) bool { return hoursOf(a).Contains(time.Now()) }
 
-// Take returns how long the replica has to wait before it pulls. An urgent pull skips the pause, but not the hours.
-func (p *Pace) Take(a *tarnv1.Assignment, urgent bool) time.Duration {
-	pause := min((cmp.Or(a.GetOffsite().GetRpo().AsDuration(), extraspec.OffsiteRPO)-hoursOf(a).Gap())/pullsPerRPO, longestPause)
-	if a.GetOffsite().GetLocal() {
-		pause = min(pause, localPause)
+// Stand implements replicate.Pace.
+func (p *Pace) Stand(now replicate.Standing) time.Time {
+	p.turns.mu.Lock()
+	defer p.turns.mu.Unlock()
+	moved := p.Head != now.Head
+	if p.Standing = now; p.group == nil {
+		p.turns.join(p)
 	}
-	switch left := pause - time.Now().Round(0).Sub(p.caughtUp).Abs(); { // the wall clock counts while the host sleeps
-	case !p.Open(a):
-		return time.Minute
-	case p.lock != nil:
-		return 0
-	case left > 0 && !urgent:
-		return left
-	}
-	var err error
-	if p.lock, err = lockFile(p.Dir, p.Pool, syscall.LOCK_SH); errors.Is(err, syscall.EWOULDBLOCK) {
-		return lockedPause
-	}
-	return 0 // a lock that cannot be made is no reason to fall behind
+	p.group.moved = p.group.moved || moved
+	return p.group.completed()
 }
 
-// Rest ends the replica's turn. With caughtUp its pause begins.
-func (p *Pace) Rest(caughtUp bool) {
-	if caughtUp {
-		p.caughtUp = time.Now()
+// Take implements replicate.Pace. An urgent pull skips the pause, but not the hours.
+func (p *Pace) Take(a *tarnv1.Assignment, urgent bool) (time.Duration, zfs.GUID) {
+	if !p.Open(a) {
+		return time.Minute, 0
 	}
+	p.turns.mu.Lock()
+	defer p.turns.mu.Unlock()
+	left := pauseOf(a) - time.Now().Round(0).Sub(p.group.caughtUp).Abs() // the wall clock counts while the host sleeps
+	if !p.due && left > 0 && !urgent && !p.group.mayRepeat() {
+		return left, 0
+	}
+	if p.lock == nil {
+		var err error
+		if p.lock, err = lockFile(p.turns.Dir, p.pool, syscall.LOCK_SH); errors.Is(err, syscall.EWOULDBLOCK) {
+			return lockedPause, 0 // a lock that cannot be made is no reason to fall behind
+		}
+	}
+	if !p.due {
+		p.group.begin(left > 0 && !urgent)
+	}
+	p.due, p.busy = true, true
+	return 0, p.goal
+}
+
+// Finish implements replicate.Pace. With arrived the group's pause begins.
+func (p *Pace) Finish(arrived bool) {
+	p.turns.mu.Lock()
+	defer p.turns.mu.Unlock()
+	if p.due = false; arrived && p.group != nil {
+		p.group.caughtUp = time.Now()
+	}
+}
+
+// Rest implements replicate.Pace.
+func (p *Pace) Rest() {
 	if p.lock != nil {
 		_ = p.lock.Close() // it was not written
 		p.lock = nil
+	}
+	p.turns.mu.Lock()
+	defer p.turns.mu.Unlock()
+	if p.busy {
+		if p.busy = false; p.group.mayRepeat() {
+			p.group.wake(func(*Pace) bool { return true })
+		}
+	}
+}
+
+// Leave implements replicate.Pace.
+func (p *Pace) Leave() {
+	p.Rest()
+	p.turns.mu.Lock()
+	defer p.turns.mu.Unlock()
+	if p.group != nil {
+		p.turns.leave(p)
 	}
 }
 

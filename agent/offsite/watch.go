@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -61,12 +62,13 @@ func (w *watch) notify(ctx context.Context) error {
 	w.mu.Lock()
 	contact, told := w.ledger.Contact, w.ledger.SilenceTold
 	untold := slices.DeleteFunc(w.ledger.Waiting(), func(o *Order) bool { return o.Told || o.Kind == tarnv1.HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT })
-	began := w.heldProblem(untold)
+	stopped := slices.DeleteFunc(w.ledger.Stopped(), func(e *Entry) bool { return e.LeftTold })
+	began, dropped := append(w.heldProblem(untold), stoppedProblem(stopped)...), w.ledger.Dropped
 	w.mu.Unlock()
 	var ended []*tarnv1.Problem
 	silent := !contact.IsZero() && time.Since(contact) > w.cfg.Silence && time.Since(w.started) > min(w.cfg.Silence, bootPatience)
 	if silent && time.Since(told) > remindEvery {
-		began, told = append(began, silence(contact)), time.Now()
+		began, told = append(began, silence(contact, dropped)), time.Now()
 	} else if time.Since(contact) <= w.cfg.Silence && !told.IsZero() {
 		ended, told = []*tarnv1.Problem{{Kind: tarnv1.ProblemKind_PROBLEM_KIND_HOME_SILENT}}, time.Time{}
 	}
@@ -80,6 +82,9 @@ func (w *watch) notify(ctx context.Context) error {
 	defer w.mu.Unlock()
 	for _, o := range untold {
 		o.Told = true
+	}
+	for _, e := range stopped {
+		e.LeftTold = true
 	}
 	w.ledger.SilenceTold = told
 	w.save()
@@ -100,9 +105,37 @@ func (w *watch) heldProblem(orders []*Order) []*tarnv1.Problem {
 	}}
 }
 
-func silence(contact time.Time) *tarnv1.Problem {
+// Stopped returns the copies that the cluster no longer updates, apart from those of members, which come and go.
+func (l *Ledger) Stopped() (all []*Entry) {
+	for _, id := range slices.Sorted(maps.Keys(l.Replicas)) {
+		if e := l.Replicas[id]; !e.Left.IsZero() && e.Label != nil && e.label().GetMemberName() == "" {
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+func stoppedProblem(all []*Entry) []*tarnv1.Problem {
+	if len(all) == 0 {
+		return nil
+	}
+	text := fmt.Sprintf("home no longer updates the off-site copy of share %q", all[0].ShareName)
+	if len(all) > 1 {
+		text += fmt.Sprintf(", and those of %d more", len(all)-1)
+	}
+	return []*tarnv1.Problem{{Kind: tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS, Severity: tarnv1.Severity_SEVERITY_WARNING, Command: "tarn offsite list", Text: text}}
+}
+
+// DroppedText says that the cluster does not know the host.
+const DroppedText = "home has removed this off-site host from its cluster, and sends it nothing"
+
+func silence(contact time.Time, dropped bool) *tarnv1.Problem {
+	text := "home is silent: the off-site host has had no answer"
+	if dropped {
+		text = DroppedText
+	}
 	return &tarnv1.Problem{
 		Kind: tarnv1.ProblemKind_PROBLEM_KIND_HOME_SILENT, Severity: tarnv1.Severity_SEVERITY_WARNING, Since: timestamppb.New(contact), Command: "tarn doctor",
-		Text: fmt.Sprintf("home is silent: the off-site host has had no answer since %s", contact.Format(time.RFC3339)),
+		Text: text + " since " + contact.Format(time.RFC3339),
 	}
 }

@@ -139,8 +139,8 @@ func (p *Watch) note(list []zfs.PoolStatus, next map[string]error) (usable, lost
 		switch {
 		case is != nil && (first || was == nil):
 			lost = append(lost, name)
-			p.Log.Error("pool cannot be used", "pool", name, "err", is)
-		case is == nil && (first || was != nil):
+			p.Log.Log(context.Background(), levelOf(Find(list, name), is), "pool cannot be used", "pool", name, "err", is)
+		case is == nil && (first || was != nil || Find(list, name).GUID != Find(p.seen, name).GUID):
 			usable = append(usable, name)
 			p.Log.Info("pool can be used", "pool", name)
 		case is != nil && was.Error() != is.Error():
@@ -149,6 +149,22 @@ func (p *Watch) note(list []zfs.PoolStatus, next map[string]error) (usable, lost
 	}
 	p.seen, p.problems = list, next
 	return usable, lost
+}
+
+// levelOf returns the level at which a pool's problem is logged. A pool that is not imported may be a disk that was
+// ejected; the replicas that need it log their own errors.
+func levelOf(s zfs.PoolStatus, problem error) slog.Level {
+	if s.GUID == 0 && errors.Is(problem, zfs.ErrPoolUnavailable) {
+		return slog.LevelInfo
+	}
+	return slog.LevelError
+}
+
+// Prepared returns the GUID of the pool that was prepared under a name, or 0.
+func (p *Watch) Prepared(name string) zfs.GUID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.prepared[name]
 }
 
 // unknown is the health of pools that could not be listed. They may still be serving, so it triggers

@@ -17,6 +17,7 @@ const (
 	doInstallStaging  kind = "adopt received dataset"
 	doLoadKey         kind = "load encryption key"
 	doMark            kind = "mark dataset"
+	doNote            kind = "note the copy's progress"
 	doKeepFlags       kind = "keep flags of streams"
 	doAbort           kind = "abort receive"
 	doAbortStaging    kind = "abort staged receive"

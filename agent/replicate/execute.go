@@ -87,6 +87,8 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.finalSnapshot(ctx)
 	case doDropMountUnit:
 		return w.dropMountUnit(ctx)
+	case doNote:
+		return e.Set(ctx, w.l.dataset(), w.s.unnoted())
 	case doNotePeers:
 		return w.notePeers(ctx)
 	case doClearTail:

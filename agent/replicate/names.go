@@ -15,7 +15,7 @@ import (
 func Marks() []string {
 	return []string{naming.MarkShare, naming.MarkReplica, naming.MarkRole, naming.MarkEpoch, naming.MarkOp, naming.MarkPeers, naming.MarkSince, naming.MarkFrom, naming.MarkWas, naming.MarkBase, naming.MarkFlags, naming.MarkRoot,
 		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore,
-		naming.MarkFormer, naming.MarkQuotas, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared}
+		naming.MarkFormer, naming.MarkQuotas, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared, naming.MarkMoment}
 }
 
 // Values of tarn:role.
@@ -103,3 +103,9 @@ func (m marks) rebase() (common zfs.GUID, ok bool) {
 func Owner(d zfs.Dataset) (share, replica string) {
 	return d.Local(naming.MarkShare), d.Local(naming.MarkReplica)
 }
+
+// IsSecondary reports whether a dataset is marked as a copy that follows another replica.
+func IsSecondary(d zfs.Dataset) bool { return marksOf(d).role == roleReplica }
+
+// FlagsOf returns the flags of the streams by which a dataset was received, or "".
+func FlagsOf(d zfs.Dataset) string { return d.Local(naming.MarkFlags) }

@@ -25,6 +25,9 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
 		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.renewals, InPlace: w.s.inPlace(),
 	}
+	if slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
+		t.Group = a.GetGroupId()
+	}
 	if a.GetMirror() != nil {
 		t.Peers = nil // they only fetch a user's snapshot, so the brick needs no others
 	}

@@ -1,42 +1,103 @@
 package replicate
 
 import (
+	"fmt"
+	"strconv"
 	"time"
 
+	"tarn/agent/naming"
+	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
-// Pace decides when a secondary that may be away pulls. Only the goroutine of Run calls it.
+// Pace decides when a secondary that may be away pulls. The copies of a group take their turns together, and stop at
+// snapshots of one moment. Only the goroutine of Run calls it.
 type Pace interface {
-	// Take returns how long the replica has to wait. With 0 its turn begins, or goes on.
-	Take(a *tarnv1.Assignment, urgent bool) time.Duration
+	// Stand tells it where the replica stands, before each action. If that completes a moment of the replica's group, it
+	// returns the time of that moment.
+	Stand(Standing) (moment time.Time)
+	// Take returns how long the replica has to wait. With 0 its turn begins, or goes on up to the snapshot until. That
+	// is 0 for the newest.
+	Take(a *tarnv1.Assignment, urgent bool) (wait time.Duration, until zfs.GUID)
 	// Open reports whether a running transfer may go on.
 	Open(a *tarnv1.Assignment) bool
-	// Rest ends the turn, if there is one. caughtUp means that the newest snapshot has just arrived.
-	Rest(caughtUp bool)
+	// Finish says that a pull has left nothing to receive in this turn. arrived means that it has received a snapshot.
+	Finish(arrived bool)
+	// Rest says that the replica has nothing to do, and Leave that it takes no more turns.
+	Rest()
+	Leave()
+}
+
+// Standing is the position of a replica that takes turns.
+type Standing struct {
+	Assignment *tarnv1.Assignment
+	Head       zfs.GUID
+	// Source returns the source's newest snapshot, and Wake makes the worker ask again. Any goroutine may call them.
+	Source func() (stream.Seen, bool)
+	Wake   func()
 }
 
 // next returns the next action. It leaves out the pulls whose turn has not come.
 func (w *Worker) next() action {
 	pace := w.cfg.Pace
-	if w.s.rest = 0; pace == nil || w.s.a.GetOffsite() == nil {
-		w.endTurn(false)
+	if w.s.rest, w.s.until = 0, 0; pace == nil || w.s.a.GetOffsite() == nil {
+		w.leaveTurns()
 		return w.afterParents(step(&w.s))
 	}
 	if w.s.pulling && !pace.Open(w.s.a) && !w.cfg.Lacks.Resume {
 		w.stopPull()
 		w.s.wantPull = true
 	}
+	if moment := pace.Stand(Standing{w.s.a, w.s.head().GUID, w.sourceHead, w.poke}); !moment.IsZero() {
+		w.s.moment = strconv.FormatInt(moment.Unix(), 10)
+	}
 	act := step(&w.s)
 	if act.kind == doPull || act.kind == doPullStaging {
-		if w.s.rest = pace.Take(w.s.a, w.resync.open() || w.s.f.ds == nil); w.s.rest > 0 {
+		if w.s.rest, w.s.until = pace.Take(w.s.a, w.resync.open() || w.s.f.ds == nil); w.s.rest > 0 {
 			act = step(&w.s)
 		}
 	}
 	if !w.s.pulling && (act.kind == doIdle || act.kind == doRefuse) {
-		pace.Rest(false)
+		pace.Rest()
 	}
 	return act
+}
+
+// sourceHead implements Standing.Source.
+func (w *Worker) sourceHead() (stream.Seen, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	seen, ok := w.view.measure()
+	return seen, ok && seen.Epoch == w.assigned.GetEpoch()
+}
+
+// unnoted returns the marks that a secondary has yet to set: the newest moment of its group, and, during a recovery, up
+// to where its states have to stay.
+func (s *state) unnoted() map[string]string {
+	marks := map[string]string{}
+	if s.moment != "" && s.moment != s.f.ds.Local(naming.MarkMoment) {
+		marks[naming.MarkMoment] = s.moment
+	}
+	if newest := s.f.versions.Newest().CreateTXG; s.a.GetRecovering() && newest > s.f.earlier {
+		marks[naming.MarkEarlier] = strconv.FormatUint(newest, 10)
+	}
+	return marks
+}
+
+// onOtherPool reports whether the replica's pool has the name of the one that it was made on, and is another.
+func (s *state) onOtherPool() bool {
+	want := s.a.GetOffsite().GetPoolGuid()
+	return want != "" && s.poolGUID != 0 && want != s.poolGUID.String()
+}
+
+// otherPool is the refusal to fill such a pool.
+type otherPool string
+
+// Error implements error.
+func (pool otherPool) Error() string {
+	return fmt.Sprintf("pool %s is not the one that has this copy, but another of that name. Give each disk a name of its own: "+
+		"`zpool export %[1]s`, `zpool import %[1]s %[1]s2`, `tarn setup --pool %[1]s2`. If it replaces the former one, delete the replica and create it again", string(pool))
 }
 
 // afterParents puts the first claim of a name off while Config.AwaitParents asks for that.
@@ -49,10 +110,10 @@ func (w *Worker) afterParents(act action) action {
 	return act
 }
 
-// endTurn is Pace.Rest for a worker that may have no Pace.
-func (w *Worker) endTurn(caughtUp bool) {
+// leaveTurns is Pace.Leave for a worker that may have no Pace.
+func (w *Worker) leaveTurns() {
 	if w.cfg.Pace != nil {
-		w.cfg.Pace.Rest(caughtUp)
+		w.cfg.Pace.Leave()
 	}
 }
 

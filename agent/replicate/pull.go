@@ -36,7 +36,7 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	job, done := w.job(a, target), w.pull.done
 	go func() {
 		r := w.transfer(ctx, job)
-		r.staging, r.offered = staging, job.req.Unfit.GUID != 0
+		r.staging, r.offered, r.until = staging, job.req.Unfit.GUID != 0, job.req.Until
 		done <- r
 	}()
 	return nil
@@ -71,7 +71,7 @@ func (w *Worker) request(a action) stream.Request {
 	s, f := w.s.a, &w.s.f
 	req := stream.Request{
 		Source: s.GetSource(), Share: s.GetShareId(), Replica: s.GetReplicaId(), Epoch: s.GetEpoch(),
-		RateLimit: s.GetOptions().GetRateLimit(), Want: a.want, Can: w.cfg.Can,
+		RateLimit: s.GetOptions().GetRateLimit(), Want: a.want, Can: w.cfg.Can, Until: w.s.until,
 	}
 	if a.want != 0 {
 		req.Source, req.Share = s.GetCloneSource().GetSource(), s.GetCloneSource().GetShareId()

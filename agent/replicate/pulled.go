@@ -35,8 +35,8 @@ func (w *Worker) handlePull(r pullResult) {
 		w.recordReceived(r)
 	}
 	w.s.wantPull = w.s.wantPull || r.step.Behind > 1 || r.staging
-	if r.step.Behind <= 1 && !r.staging {
-		w.endTurn(!r.step.UpToDate())
+	if r.step.Behind <= 1 && !r.staging && w.cfg.Pace != nil {
+		w.cfg.Pace.Finish(!r.step.UpToDate())
 	}
 	w.updateLag(r)
 	if !w.s.wantPull {
@@ -45,6 +45,7 @@ func (w *Worker) handlePull(r pullResult) {
 			w.resync.compared = w.resync.wanted
 		}
 	}
+	w.s.wantPull = w.s.wantPull || r.until != 0 && r.until != w.s.news // the later snapshots wait for the next turn
 }
 
 // noteArrival notes the states that a successful pull has skipped. It has the dataset measured again when that
@@ -70,7 +71,7 @@ func (w *Worker) offerToSkip(k kind, r pullResult) {
 	switch f := w.failures[k]; {
 	case r.offered && errors.Is(r.err, zfs.ErrTokenInvalid): // the source accepts once the partial receive is discarded
 		f.until = time.Time{}
-	case !r.offered && full(r.err) && r.step.Behind > 1 && time.Since(f.since) >= skipAfter:
+	case !r.offered && full(r.err) && r.step.Behind > 1 && time.Since(f.since) >= skipAfter && !w.s.a.GetRecovering():
 		w.unfit, f.until = r.step.To, time.Time{}
 	default:
 		w.unfit = 0

@@ -137,6 +137,9 @@ func missingRules(s *state) []rule {
 // secondaryRules returns the rules for a replica that follows another one.
 func secondaryRules(s *state) []rule {
 	f, epoch := &s.f, s.a.GetEpoch()
+	if f.ds == nil && s.onOtherPool() {
+		return []rule{must(true, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, otherPool(s.l.pool)))}
+	}
 	if s.mustAdopt() {
 		return adoptionRules(s)
 	}
@@ -204,6 +207,7 @@ func followRules(s *state) []rule {
 	differs := len(s.differing()) > 0
 	show := s.readable() && !s.locked() && !differs && !s.unclaimed() && !s.offPath()
 	return []rule{
+		may(len(s.unnoted()) > 0, do(doNote)),
 		may(s.hasMountUnit(), do(doDropMountUnit)),
 		may(!s.inTree() && (s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0), do(doQuota)),
 		may(s.a.GetWantedDataset() != "" && s.open(), do(doUnmount)),

@@ -41,7 +41,7 @@ func (w *Worker) Run(ctx context.Context) error {
 // leave stops the running pull and unregisters the worker from the feed, the cadence and the board.
 func (w *Worker) leave() {
 	w.stopPull()
-	w.endTurn(false)
+	w.leaveTurns()
 	w.unfollow()
 	w.cfg.Cadence.Remove(w.cfg.ReplicaID)
 	w.cfg.Board.Withdraw(w.cfg.ReplicaID)
@@ -58,7 +58,7 @@ func (w *Worker) round(ctx context.Context) {
 		}
 		if err := w.refresh(ctx); err != nil {
 			w.failed(doIdle, err)
-			w.endTurn(false)
+			w.leaveTurns()
 			w.report()
 			return
 		}

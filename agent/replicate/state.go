@@ -13,9 +13,13 @@ import (
 type state struct {
 	// rest is how long the next pull has to wait for its turn.
 	rest time.Duration
-	a    *tarnv1.Assignment
-	l    layout
-	f    facts
+	// until is the snapshot at which that pull stops, or 0.
+	until zfs.GUID
+	// poolGUID is Config.PoolGUID.
+	poolGUID zfs.GUID
+	a        *tarnv1.Assignment
+	l        layout
+	f        facts
 	// lease means that the replica may be written. held is also true if only a pause prevents that.
 	lease, held bool
 	episode
@@ -110,6 +114,8 @@ type episode struct {
 	// begun is when the episode began or its last pause ended, and revertErr the cause for which its revert was given up.
 	begun     time.Time
 	revertErr error
+	// moment is the value for naming.MarkMoment, or "".
+	moment string
 	// untied means that tarn's holds have been removed from the dataset that is being given back.
 	untied bool
 }

@@ -40,6 +40,8 @@ type Config struct {
 	ReplicaID    string
 	ShareID      string
 	Pool         string
+	// PoolGUID is that of the pool that has the name now; optional.
+	PoolGUID zfs.GUID
 	// Base is the dataset below the pool that holds all replicas, e.g. "tarn".
 	Base string
 	// Place is the dataset of a replica in place, which then needs Places; optional.
@@ -231,6 +233,8 @@ type pullResult struct {
 	source     string
 	// offered is true if the request offered to skip a snapshot.
 	offered bool
+	// until is Request.Until.
+	until zfs.GUID
 }
 
 // pruned describes the last successful run of retention.
@@ -250,7 +254,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 		cfg: cfg, hooks: cfg.Hooks.withDefaults(),
 		l:   layout{pool: cfg.Pool, base: cfg.Base, share: cfg.ShareID, replica: cfg.ReplicaID, place: cfg.Place},
 		log: cfg.Logger.With("share", cfg.ShareID, "replica", cfg.ReplicaID),
-		s:   state{unlisted: cfg.Lacks.HoldList, target: target{present: cfg.Targets != nil}}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
+		s:   state{poolGUID: cfg.PoolGUID, unlisted: cfg.Lacks.HoldList, target: target{present: cfg.Targets != nil}}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
 		jobs: make(chan func(context.Context)), followers: map[string]follower{},
 	}
 	if w.pruner = w.newPruner(); cfg.Place != "" {

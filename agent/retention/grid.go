@@ -159,3 +159,25 @@ func awaited(peers []*tarnv1.Peer, versions zfs.History, now time.Time) map[zfs.
 	}
 	return lacking
 }
+
+// awaitTargets adds to in.awaited the snapshots that a peer has begun to receive: those that it pins, and that are newer
+// than its head. A bookmark can be the base of a stream, but no transfer to it can be resumed.
+func (in input) awaitTargets(peers []*tarnv1.Peer) {
+	for _, peer := range peers {
+		id, pinned := peer.GetReplicaId(), map[zfs.GUID]bool{}
+		head := slices.IndexFunc(in.versions, func(v zfs.Version) bool { return v.GUID == zfs.GUID(peer.GetHeadGuid()) })
+		if head < 0 && (peer.GetHeadGuid() != 0 || !peer.GetMayRest()) {
+			continue
+		}
+		for _, v := range in.versions[head+1:] {
+			if naming.CursorOwner(v) == id || v.Kind == zfs.KindSnapshot && slices.Contains(in.tags[v.Name], naming.HoldStep+id) {
+				pinned[v.GUID] = v.GUID != zfs.GUID(peer.GetHeadGuid())
+			}
+		}
+		for guid, target := range pinned {
+			if target {
+				in.awaited[guid] = id
+			}
+		}
+	}
+}

@@ -328,6 +328,7 @@ func (p *Pruner) gather(ctx context.Context, a *tarnv1.Assignment, versions zfs.
 	if in.tags, in.late, err = p.tags(ctx, versions); err != nil {
 		return in, err
 	}
+	in.awaitTargets(a.GetPeers())
 	known := map[string]bool{in.self: true}
 	for _, p := range in.peers {
 		known[p] = true

@@ -150,3 +150,22 @@ func TestAwayWithoutBookmarks(t *testing.T) {
 		}
 	})
 }
+
+func TestTargetOfAPartialReceiveStaysWhileItsPeerExists(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "away")
+		r.snapshots("tarn.0", "tarn.1", "tarn.2", "tarn.3")
+		_, list, _ := r.fs.Peek(testDataset)
+		r.a.Peers[0].HeadGuid = uint64(list[0].GUID)
+		for _, name := range []string{"@tarn.0", "@tarn.1"} {
+			check(t, r.fs.Hold(t.Context(), naming.HoldStep+"away", testDataset+name))
+		}
+		for range 3 {
+			time.Sleep(48 * time.Hour)
+			r.run()
+		}
+		if got := names(zfs.History(r.run().Left).Snapshots()); !slices.Contains(got, "tarn.1") || slices.Contains(got, "tarn.2") {
+			t.Errorf("left %v", got)
+		}
+	})
+}

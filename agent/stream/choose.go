@@ -41,6 +41,17 @@ func choose(versions []zfs.Version, have []zfs.GUID, past map[zfs.GUID]bool) (pl
 	return newPlan(base, ahead), nil
 }
 
+// upTo returns versions without those after the snapshot last. It returns all if there is no such snapshot, or if the
+// receiver has a later one.
+func upTo(versions []zfs.Version, last zfs.GUID, have []zfs.GUID) []zfs.Version {
+	end, ok := find(versions, last, false)
+	later := func(v zfs.Version) bool { return v.CreateTXG > end.CreateTXG }
+	if !ok || slices.ContainsFunc(versions, func(v zfs.Version) bool { return later(v) && slices.Contains(have, v.GUID) }) {
+		return versions
+	}
+	return slices.DeleteFunc(slices.Clone(versions), later)
+}
+
 func newPlan(base zfs.Version, ahead []zfs.Version) plan {
 	to := ahead[0]
 	kind := KindIncremental

@@ -122,3 +122,15 @@ func TestChooseResumeDistrustsTokens(t *testing.T) {
 		}
 	}
 }
+
+func TestUpToEndsAtTheGoalUnlessThatIsGoneOrPassed(t *testing.T) {
+	source := []zfs.Version{snap(1, "tarn.a"), snap(2, "tarn.b"), snap(3, "tarn.c")}
+	for _, c := range []struct {
+		goal, has zfs.GUID
+		want      int
+	}{{2, 1, 2}, {2, 2, 2}, {2, 3, 3}, {9, 1, 3}, {0, 1, 3}} {
+		if got := upTo(source, c.goal, []zfs.GUID{c.has}); len(got) != c.want {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}

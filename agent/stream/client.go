@@ -155,6 +155,8 @@ type Request struct {
 	Flags string
 	Can   zfs.StreamFlags
 	Unfit Unfit
+	// Until asks the source to leave out the snapshots after this one. It is ignored if the source lacks it.
+	Until zfs.GUID
 }
 
 func (r Request) body() pullBody {
@@ -164,7 +166,7 @@ func (r Request) body() pullBody {
 	}
 	return pullBody{
 		Share: r.Share, Source: r.Source.GetReplicaId(), Replica: r.Replica, Epoch: r.Epoch,
-		Have: have, Token: r.Token, Want: r.Want, Flags: r.Flags, Can: r.Can.String(), unfit: r.Unfit,
+		Have: have, Token: r.Token, Want: r.Want, Flags: r.Flags, Can: r.Can.String(), unfit: r.Unfit, until: r.Until,
 	}
 }
 
@@ -219,6 +221,9 @@ func (c *Client) post(ctx context.Context, via *http.Client, src *tarnv1.Source,
 	r.Header.Set(headerResync, "1")
 	r.Header.Set(headerProperties, "1")
 	r.Header.Set(headerRollCall, "1")
+	if pull, ok := body.(pullBody); ok && pull.until != 0 {
+		r.Header.Set(headerUntil, string(encode(pull.until)))
+	}
 	if pull, ok := body.(pullBody); ok && pull.unfit.GUID != 0 {
 		r.Header.Set(headerUnfit, string(encode(pull.unfit)))
 	}

@@ -26,6 +26,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	_ = json.Unmarshal([]byte(r.Header.Get(headerUnfit)), &req.unfit) // without a valid offer nothing is skipped
+	_ = json.Unmarshal([]byte(r.Header.Get(headerUntil)), &req.until) // and all is sent
 	g, err := s.grant(r, req)
 	if err != nil {
 		s.fail(w, err)
@@ -173,7 +174,7 @@ func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, re
 	case req.Want != 0:
 		return chooseExact(versions, req.Want)
 	}
-	p, err := choose(versions, req.Have, past)
+	p, err := choose(upTo(versions, req.until, req.Have), req.Have, past)
 	p.step.Skipped = skipped
 	return p, err
 }

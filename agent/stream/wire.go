@@ -38,6 +38,8 @@ const (
 	headerRollCall = "Tarn-Roll-Call"
 	// headerUnfit carries an Unfit in a pull. Older sources reject unknown fields in the body.
 	headerUnfit = "Tarn-Unfit"
+	// headerUntil carries Request.Until, likewise.
+	headerUntil = "Tarn-Until"
 	// headerLastWrite carries a LastWrite in a response that reports forked histories.
 	headerLastWrite = "Tarn-Last-Write"
 )
@@ -94,7 +96,8 @@ type pullBody struct {
 	Flags string `json:"flags,omitempty"`
 	Can   string `json:"can,omitempty"`
 
-	unfit Unfit // from headerUnfit
+	unfit Unfit    // from headerUnfit
+	until zfs.GUID // from headerUntil
 }
 
 func decodePull(r io.Reader) (pullBody, error) {

@@ -104,7 +104,8 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 		return nil, err
 	}
 	if !news {
-		return &tarnv1.AssignmentsResponse{Revision: req.GetAfterRevision(), Unchanged: true}, nil
+		_, known := s.State.View().Host(req.GetHostId())
+		return &tarnv1.AssignmentsResponse{Revision: req.GetAfterRevision(), Unchanged: true, UnknownHost: !known}, nil
 	}
 	return assignment.Answer(s.State.View(), req), nil
 }

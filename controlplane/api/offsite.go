@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/reconcile"
 	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -51,21 +52,17 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 	if !raftfsm.IsOffsite(from) || !raftfsm.HasData(from) || raftfsm.IsMember(share) {
 		return nil, gate.Invalid("id", "is no complete off-site replica of a share or of a whole group")
 	}
-	name, pool, _ := strings.Cut(req.GetHost(), "#")
-	host, err := hostByRef(v, name)
+	host, pool, err := upHost(v, req.GetHost())
 	if err != nil {
 		return nil, err
 	}
-	if host.GetState() != tarnv1.HostState_HOST_STATE_UP {
-		return nil, gate.Refused("", "host %s is not up yet: `tarn doctor` there says why", name)
-	}
 	owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
-	if pool == "" && len(host.GetPools()) == 1 {
-		pool = host.GetPools()[0].GetName()
+	c := &raftv1.BeginRecovery{
+		FromReplicaId: from.GetId(), HostId: host.GetId(), Pool: cmp.Or(pool, poolFor(host, owner.GetPool())), Epochs: map[string]uint64{},
+		WholeHistory: v.CommandVersion() >= raftfsm.Version10 && host.GetCapabilities()[raftfsm.RecoveryCapability] == "true",
 	}
-	c := &raftv1.BeginRecovery{FromReplicaId: from.GetId(), HostId: host.GetId(), Pool: cmp.Or(pool, owner.GetPool()), Epochs: map[string]uint64{}}
 	for _, m := range append(v.MembersOf(share), share) {
-		if err := s.checkLost(v, m); err != nil {
+		if err := s.checkLost(v, m, true); err != nil {
 			return nil, err
 		}
 		if source := v.Beside(m, from); raftfsm.HasData(source) {
@@ -79,15 +76,39 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 	return &raftv1.Command{Verb: &raftv1.Command_BeginRecovery{BeginRecovery: c}}, nil
 }
 
-// checkLost refuses unless each replica of a share at home is on a host that is down, or lacks its dataset.
-func (s *replicas) checkLost(v *raftfsm.View, share *tarnv1.Share) error {
+// upHost returns the host and the pool of HOST or HOST#POOL, if that host is up.
+func upHost(v *raftfsm.View, place string) (*tarnv1.Host, string, error) {
+	name, pool, _ := strings.Cut(place, "#")
+	host, err := hostByRef(v, name)
+	if err == nil && host.GetState() != tarnv1.HostState_HOST_STATE_UP {
+		err = gate.Refused("", "host %s is not up yet: `tarn doctor` there says why", name)
+	}
+	return host, pool, err
+}
+
+// hasPool reports whether a host's configuration has a pool.
+func hasPool(h *tarnv1.Host, name string) bool {
+	return slices.ContainsFunc(h.GetPools(), func(p *tarnv1.Pool) bool { return p.GetName() == name && p.GetHealth() != raftfsm.PoolMissing })
+}
+
+// poolFor returns the pool of a host for a recovered share: its former one, or else the one with most free space.
+func poolFor(h *tarnv1.Host, former string) string {
+	if hasPool(h, former) || len(h.GetPools()) == 0 {
+		return former
+	}
+	return slices.MaxFunc(h.GetPools(), func(a, b *tarnv1.Pool) int { return cmp.Compare(a.GetFreeCapacityGib(), b.GetFreeCapacityGib()) }).GetName()
+}
+
+// checkLost refuses unless each replica of a share at home lacks its dataset or its pool. With vouched, a host that is
+// down counts as lost, too.
+func (s *replicas) checkLost(v *raftfsm.View, share *tarnv1.Share, vouched bool) error {
 	for _, r := range v.ReplicasOfShare(share.GetId()) {
 		host, _ := v.Host(r.GetHostId())
 		said := s.freshReport(r, time.Now())
 		missing := said.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && !said.GetError().GetRetrying()
 		empty := r.GetId() != share.GetFencing().GetOwnerReplicaId() && said != nil && said.GetError().GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
 		switch {
-		case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || host.GetState() == tarnv1.HostState_HOST_STATE_DOWN:
+		case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || vouched && host.GetState() == tarnv1.HostState_HOST_STATE_DOWN || !hasPool(host, r.GetPool()):
 		case said.GetHeadGuid() != 0 || said.GetReady():
 			return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + quotedName(share) + " is not lost: " + host.GetName() + " has its data"}
 		case !missing && !empty:
@@ -153,4 +174,18 @@ func settingsAt(v *raftfsm.View, share *tarnv1.Share, place string, asked *tarnv
 		return nil
 	}
 	return &tarnv1.Offsite{Rpo: asked.GetRpo(), Hours: asked.GetHours(), RateLimit: asked.GetRateLimit(), Local: local}
+}
+
+// orphanFor returns the replica id of the orphan that a new off-site copy goes on from, or "".
+func (s *replicas) orphanFor(req *tarnv1.CreateReplicaRequest) string {
+	v := s.State.View()
+	name, pool, _ := strings.Cut(req.GetOnlyHost(), "#")
+	name, _, _ = strings.Cut(name, "@")
+	h, _ := hostByRef(v, name) // the scheduler reports an unknown host
+	share, _ := v.Share(req.GetShareId())
+	seen, ok := s.Soft.Host(h.GetId())
+	if !ok || !h.GetOffsite() || pool == "" && len(h.GetPools()) != 1 {
+		return ""
+	}
+	return reconcile.OrphanToTakeUp(v, seen.Unknown, share, cmp.Or(pool, h.GetPools()[0].GetName()))
 }

@@ -20,7 +20,7 @@ type replicas struct{ *core }
 
 // CreateReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest) (*tarnv1.Replica, error) {
-	req.Id = idOr(req.GetId())
+	req.Id = idOr(cmp.Or(req.GetId(), s.orphanFor(req)))
 	who := gate.From(ctx)
 	made, err := record[*tarnv1.Replica](s.placeAndPropose(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Replica(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
@@ -196,7 +196,7 @@ func replicasIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasReques
 // replicaFilter leaves out the replicas of a group's members, unless the request names the member.
 func (c *core) replicaFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasRequest) func(*tarnv1.Replica) bool {
 	return func(r *tarnv1.Replica) bool {
-		if (r.GetDataset() != "" || raftfsm.IsOffsite(r)) && req.GetShareId() == "" {
+		if (r.GetDataset() != "" || raftfsm.IsOffsite(r)) && req.GetShareId() == "" && len(req.GetShareIds()) == 0 {
 			if share, _ := v.Share(r.GetShareId()); raftfsm.IsMember(share) {
 				return false
 			}

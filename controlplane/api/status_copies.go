@@ -40,7 +40,9 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 		t.out.SharesWithoutCopy++
 	}
 	wanted := raftfsm.WantedReplicas(s)
-	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1 {
+	// A new member waits for the next turn of its group's copies that may be away, like any other change in the tree.
+	waits := !complete && raftfsm.IsMember(s) && len(copies) > 0 && !slices.ContainsFunc(copies, func(r *tarnv1.Replica) bool { return !t.mayRest(s, r) })
+	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1 || waits {
 		return
 	}
 	if (len(replicas) < wanted || slices.ContainsFunc(replicas, raftfsm.MayBeAway)) && wanted > 0 && t.shortfall()(s) != nil {

@@ -21,6 +21,7 @@ type outage struct {
 	first  *tarnv1.Share
 	why    *tarnv1.Serving
 	shares int
+	local  string // see onlyLocalCopy
 }
 
 // unserved maps host ids to outages, so that a host with thousands of shares yields one problem.
@@ -62,9 +63,23 @@ func (t *tally) addOutage(owner *tarnv1.Replica, s *tarnv1.Share, why *tarnv1.Se
 		host, _ = t.view.Host(owner.GetHostId())
 	}
 	if t.unserved[host.GetId()] == nil {
-		t.unserved[host.GetId()] = &outage{host: host, first: s, why: why}
+		t.unserved[host.GetId()] = &outage{host: host, first: s, why: why, local: onlyLocalCopy(t.view, s)}
 	}
 	t.unserved[host.GetId()].shares++
+}
+
+// onlyLocalCopy returns the id of the replica to promote if the only complete copies of a share at home are local ones, or "".
+func onlyLocalCopy(v *raftfsm.View, s *tarnv1.Share) (id string) {
+	for _, r := range v.ReplicasOfShare(s.GetId()) {
+		switch {
+		case r.GetId() == s.GetFencing().GetOwnerReplicaId() || !raftfsm.HasData(r) || raftfsm.IsOffsite(r):
+		case !raftfsm.IsLocalCopy(r):
+			return ""
+		default:
+			id = v.Promotable(r)
+		}
+	}
+	return id
 }
 
 // checkOutages adds one problem per outage, beginning with the one that affects most shares.
@@ -106,6 +121,9 @@ func (o *outage) remedy() (advice, command string) {
 	case o.host == nil:
 		return "Ask the operator", "tarn share show " + o.first.GetId()
 	case o.why.GetCause() == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
+		if o.local != "" { // a failover of the host takes no local copy
+			command = "tarn replica promote " + o.local + " --force --reason 'its pool is lost' --wait"
+		}
 		return "Repair or import the pool, or run `" + command + "`. If the pool has another name now, run `tarn setup --reclaim NEW --was OLD` on the host", command
 	case raftfsm.MayStand(o.first):
 		command = "tarn takeover --" + o.host.GetName() + "-is-off"

@@ -114,7 +114,7 @@ func (c *core) freshReport(r *tarnv1.Replica, now time.Time) *tarnv1.ReplicaRepo
 func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv1.ReplicaError) {
 	e, inError := cmp.Or(reported, r.GetError()), r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR
 	away := e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE || e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE
-	if e == nil && !inError || away && raftfsm.MayBeAway(r) && r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+	if e == nil && !inError || away && t.mayRest(s, r) {
 		return
 	}
 	if !t.who.IsOperator() {
@@ -133,6 +133,12 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
 	t.addProblem(f, "%s %s: %s. See `tarn replica show %s`.", t.replicaText(s, r), verb, ended(cmp.Or(e.GetMessage(), "its host has given no cause")), t.replicaRef(s, r))
+}
+
+// mayRest reports whether a replica may be away, and has not missed its RPO. That of a new one counts from its creation.
+func (t *tally) mayRest(s *tarnv1.Share, r *tarnv1.Replica) bool {
+	since := cmp.Or(r.GetOffsite().GetSyncedAt(), r.GetCreatedAt()).AsTime()
+	return raftfsm.MayBeAway(r) && (r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || t.now.Sub(since) <= assignment.ReplicaRPO(s, r))
 }
 
 // remedyFor returns the command that ends a replica's error if there is one, and otherwise the given command.

@@ -105,7 +105,8 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ReplicationType:  f.share.GetReplicationType(),
 		Established:      r.GetLaunchedAt() != nil,
 		Encrypted:        extraspec.Encrypted(f.share.GetExtraSpecs()),
-		Keep:             extraspec.Keep(f.share, r),
+		Keep:             f.keep(r),
+		Recovering:       f.recoversAll(r),
 		KeepsEarlier:     r.GetKeepsEarlier(),
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
@@ -113,7 +114,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	a.TargetName = targetName(f.share)
 	a.Reverting = f.share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING && f.view.CommandVersion() >= raftfsm.Version9
 	for _, former := range r.GetFormerKeeps() {
-		if former.GetKeptEarlier() {
+		if former.GetKeptEarlier() && former.GetUntil().AsTime().After(a.GetKeepsEarlierUntil().AsTime()) {
 			a.KeepsEarlierUntil = former.GetUntil()
 		}
 	}

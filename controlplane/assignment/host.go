@@ -28,8 +28,8 @@ func ForHost(view *raftfsm.View, hostID string) ([]*tarnv1.Assignment, uint64) {
 // the agent accepts that and the state still tracks the changes since the agent's revision. Otherwise
 // it contains all assignments.
 func Answer(view *raftfsm.View, req *tarnv1.AssignmentsRequest) *tarnv1.AssignmentsResponse {
-	host, _ := view.Host(req.GetHostId())
-	out := &tarnv1.AssignmentsResponse{Purges: host.GetPurges()}
+	host, known := view.Host(req.GetHostId())
+	out := &tarnv1.AssignmentsResponse{Purges: host.GetPurges(), UnknownHost: !known}
 	if since := req.GetAfterRevision(); since != 0 && req.GetTakesChanges() {
 		if shares, known := view.HostChanges(req.GetHostId(), since); known {
 			out.ChangesSince, out.ChangedShares = since, shares

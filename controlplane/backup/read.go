@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
@@ -129,4 +131,19 @@ func checkSum(f io.ReadSeeker, size int64) error {
 		return fmt.Errorf("%w: its checksum is wrong; take another copy", ErrDamaged)
 	}
 	return nil
+}
+
+// LastChanges returns the last n changes of users, access rules and retention policies in a backup that has passed Check.
+func LastChanges(f io.ReadSeeker, s Summary, n int) ([]*tarnv1.AuditRecord, error) {
+	state, err := State(f, s)
+	if err != nil {
+		return nil, err
+	}
+	all, err := raftfsm.AuditOf(state)
+	all = slices.DeleteFunc(all, func(r *tarnv1.AuditRecord) bool {
+		return r.GetResult() != "done" || !slices.Contains([]string{
+			"put_user", "revoke_user", "allow_access", "update_access", "deny_access", "set_share_specs", "set_replica_keep", "put_share_type",
+		}, r.GetAction())
+	})
+	return all[max(0, len(all)-n):], err
 }

@@ -59,6 +59,13 @@ func addInquiryRules(r rules) {
 		c.id("id", m.GetId())
 		c.name("host", m.GetHost())
 	})
+	on(r, func(c *checker, m *tarnv1.RecoverSharesRequest) {
+		c.name("from_host", m.GetFromHost())
+		c.name("to_host", m.GetToHost())
+		if c.optionalDataset("into", m.GetInto()); m.GetInto() != "" && len(m.GetNames()) != 1 {
+			c.fail("into", "is for one share, which has to be named")
+		}
+	})
 	on(r, func(c *checker, m *tarnv1.ListDivergentCopiesRequest) {
 		c.optionalID("share_id", m.GetShareId())
 		c.optionalID("replica_id", m.GetReplicaId())
@@ -154,4 +161,16 @@ func (c *checker) offsite(m *tarnv1.Offsite) {
 	if m.GetRateLimit() < 0 {
 		c.fail("offsite.rate_limit", "must not be negative")
 	}
+}
+
+// IsLabel reports whether the names and the path in a label are usable. An off-site host is not trusted.
+func IsLabel(m *tarnv1.CopyLabel) bool {
+	c := &checker{}
+	for _, below := range []string{m.GetDataset(), m.GetMemberName()} {
+		if below != "" {
+			c.dataset("label", "pool/"+below)
+		}
+	}
+	c.survey(&tarnv1.TreeSurvey{Containers: m.GetTree().GetContainers()})
+	return len(c.violations) == 0 && (m.GetPath() == "" || isMountpoint(m.GetPath())) && (m.GetMemberName() == "" || m.GetTree() == nil)
 }

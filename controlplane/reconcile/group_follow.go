@@ -125,7 +125,7 @@ func (t *copyTree) follow(c *raftv1.ChangeGroup) {
 		switch {
 		case raftfsm.IsOffsite(t.root): // its datasets are named by their ids
 			if rep == nil && t.view.ShareStatus(m) == tarnv1.Status_STATUS_AVAILABLE && len(c.GetCopies()) < copiesAtOnce {
-				c.Copies = append(c.Copies, &raftv1.MemberCopy{ShareId: m.GetId(), BesideReplicaId: t.root.GetId()})
+				c.Copies = append(c.Copies, t.offsiteCopy(m))
 			}
 		case rep == nil:
 			if t.hasRoomFor(name) && t.settledAbove(name) && t.view.ShareStatus(m) == tarnv1.Status_STATUS_AVAILABLE && len(c.GetCopies()) < copiesAtOnce {

@@ -71,3 +71,35 @@ func (s *shareFacts) recoveredHead() uint64 {
 	}
 	return owner.GetHeadGuid()
 }
+
+// removedSnapshots returns the entries of a replica's Offsite.deleted_snapshots that it has removed.
+func removedSnapshots(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (ids []string) {
+	for _, deleted := range rep.GetOffsite().GetDeletedSnapshots() {
+		if slices.ContainsFunc(report.GetSnapshots(), func(s *tarnv1.SnapshotReport) bool { return s.GetRemoved() && s.GetSnapshotId() == deleted.GetId() }) {
+			ids = append(ids, deleted.GetId())
+		}
+	}
+	return ids
+}
+
+// OrphanToTakeUp returns the replica id of the orphan that a new copy of a share goes on from, or "". unknown are the
+// orphans of the copy's off-site host.
+func OrphanToTakeUp(v *raftfsm.View, unknown []*tarnv1.UnknownReplica, share *tarnv1.Share, pool string) string {
+	var best *tarnv1.UnknownReplica
+	for _, u := range unknown {
+		fits := u.GetShareId() == share.GetId() && u.GetPool() == pool && u.GetEpoch() <= share.GetFencing().GetEpoch() && !u.GetPrimary()
+		if fits && v.IsFreeID(u.GetReplicaId()) && (best == nil || u.GetEpoch() > best.GetEpoch() || u.GetEpoch() == best.GetEpoch() && u.GetUsedBytes() > best.GetUsedBytes()) {
+			best = u
+		}
+	}
+	return best.GetReplicaId()
+}
+
+// offsiteCopy returns the request for a member's copy on an off-site host.
+func (t *copyTree) offsiteCopy(m *tarnv1.Share) *raftv1.MemberCopy {
+	c := &raftv1.MemberCopy{ShareId: m.GetId(), BesideReplicaId: t.root.GetId()}
+	if seen := t.obs.Hosts[t.root.GetHostId()]; seen != nil && t.view.CommandVersion() >= raftfsm.Version10 {
+		c.ReplicaId = OrphanToTakeUp(t.view, seen.Unknown, m, t.root.GetPool())
+	}
+	return c
+}

@@ -54,6 +54,22 @@ const (
 // encryptedSuffix follows those names for a dataset with a key of its own.
 const encryptedSuffix = "-encrypted"
 
+// TypeFor returns the name of the one of those types that fits a share.
+func TypeFor(tree, quota, encrypted bool) (name string) {
+	switch {
+	case tree:
+		name = TreeType
+	case quota:
+		name = ReplicatedType
+	default:
+		name = UnlimitedType
+	}
+	if encrypted {
+		name += encryptedSuffix
+	}
+	return name
+}
+
 // EnsureShareType returns one of those types, and creates it if it does not exist.
 func EnsureShareType(ctx context.Context, api *client.Client, name string) (*tarnv1.ShareType, error) {
 	if t, err := api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: name}); connect.CodeOf(err) != connect.CodeNotFound {

@@ -21,6 +21,7 @@ func offsite(s *site) {
 	box.types("tarn offsite mount home /mnt/home --at TIME", "TIME", good)
 	box.sh("grep yesterday /mnt/home/file; ! touch /mnt/home/new")
 	box.types("tarn offsite unmount /mnt/home")
+	box.sh("tarn offsite mount users /mnt/users; grep 'in /ann/mail' /mnt/users/ann/mail/file; tarn offsite unmount /mnt/users")
 	s.rebuild(box, safe, good)
 }
 
@@ -124,13 +125,19 @@ func (s *site) attack(s1, box *server) (good string) {
 	return good
 }
 
-// rebuild restores home on a new server, from the off-site host that is still behind NAT.
-func (s *site) rebuild(box *server, safe, good string) {
-	s1 := s.add("s1", 2, true)
-	backup := box.sh("cat $(tarn offsite list 2>/dev/null | awk 'NR > 1 { print $NF }' | sort | head -1)")
+// backup returns the first backup of the control plane that an off-site host lists.
+func (v *server) backup() string {
+	v.until("tarn offsite list | grep backups/")
+	backup := v.sh("cat $(tarn offsite list 2>/dev/null | grep -o '[^ ]*/backups/.*' | sort | head -1)")
 	if strings.Contains(backup, "192.0.2") {
-		s.t.Error("the backup is not encrypted")
+		v.t.Error("the backup is not encrypted")
 	}
+	return backup
+}
+
+// restoredServer restores the control plane on a new s1, at another address, and lets the off-site host find it.
+func (s *site) restoredServer(box *server, safe, backup string) *server {
+	s1 := s.add("s1", 2, true)
 	s1.feed("cat >/root/backup", backup)
 	s1.feed("mkdir /root/safe; tar -C /root/safe -x", safe)
 	s1.types("tarn setup --pool tank")
@@ -138,6 +145,12 @@ func (s *site) rebuild(box *server, safe, good string) {
 	_, advice, _ := strings.Cut(s1.types("tarn restore BACKUP --ca SAFE", "BACKUP", "/root/backup", "SAFE", "/root/safe"), "address is new:\n")
 	box.refuses("tarn setup --rejoin "+s.token, "must not get to an off-site host")
 	box.sh(strings.Split(advice, "\n")[0])
+	return s1
+}
+
+// rebuild brings all shares back, from the off-site host that is still behind NAT, and gives them a second server.
+func (s *site) rebuild(box *server, safe, good string) {
+	s1 := s.restoredServer(box, safe, box.backup())
 	const first = "zfs get -rHp -o name,value createtxg tank/tarn | grep -v @"
 	before := box.sh(first)
 	s1.types("tarn offsite recover box")
@@ -149,6 +162,23 @@ func (s *site) rebuild(box *server, safe, good string) {
 	box.sh("tarn offsite mount users/ann /mnt/ann; grep after /mnt/ann/file; ! tarn offsite list 2>&1 | grep -E 'deletion of the copy|divergent'")
 	s1.sh("tarn share create past --from home --at " + good + " --wait; grep yesterday $(tarn replica show past/s1 | awk '/^mountpoint/ { print $2 }')/file")
 	box.until("grep -i 'resolved' /var/told")
+	s.oneMemberBack(s1)
+
+	s2 := s.add("s2", 3, true)
+	s1.types("tarn setup --invite")
+	s2.types("tarn setup --join TOKEN --pool tank")
+	s1.types("tarn replica create home --only-host s2 --wait")
+	s1.until("tarn replica create users --only-host s2 --wait || ! tarn group show users")
+	s1.until("tarn group show users | grep 'users/ann/mail .*s2 in_sync'")
+}
+
+// oneMemberBack gets a destroyed member back while home is alive.
+func (s *site) oneMemberBack(s1 *server) {
+	s1.until("zfs destroy -r tank/users/bob")
+	s1.until("! tarn share show users/bob")
+	s1.types("tarn recover users/bob --from box --into tank/bob")
+	s1.sh("grep bob /tank/bob/file; touch /tank/bob/new; tarn recover users/bob --from box --into tank/bob; ls /tank/bob/new")
+	s1.refuses("tarn recover users/ann --from box --into tank/users", "tank/users")
 }
 
 // feed runs a script with data on its standard input.
@@ -172,13 +202,15 @@ func secondPool(s *site) {
 	s.says(s1.types("tarn replicate tank/photos --to s1#usb"), "the local copy usb/photos", "not from that of s1")
 	s1.sh("tarn replicate -r tank/users --to s1#usb")
 	s1.until("tarn check")
+	s1.sh("tarn recover photos --from s1#usb; grep photos /tank/photos-recovered/file; tarn share delete photos-recovered --yes --wait")
 	s1.refuses("tarn pool eject tank", "active replica")
 
 	s1.sh("tarn pool eject usb; echo later | tee -a /tank/photos/file /tank/users/ann/file")
 	s1.until("tarn pool list | grep 'usb.*UNAVAIL'")
 	s1.sh("tarn snapshot create photos --name away --wait; tarn access allow photos 192.0.2.0/24 --wait; tarn check; tarn doctor")
-	s1.sh("zfs set tarn:exclude=on tank/users/old")
-	s1.until("! tarn share show users/old")
+	s1.sh("zfs set tarn:exclude=on tank/users/old; zfs create tank/users/late")
+	s1.until("! tarn share show users/old && tarn group show users | grep 'users/late .*away'")
+	s1.sh("tarn check; ! journalctl -u tarn-agent | grep level=ERROR")
 	s1.sh("tarn replica set photos/s1#usb --rpo 2s")
 	s1.until("tarn status | grep 'photos.*RPO'")
 	s1.sh("tarn replica set photos/s1#usb --rpo 7d; zpool import -d /var usb")

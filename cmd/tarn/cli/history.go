@@ -109,6 +109,10 @@ func historiesText(s *tarnv1.Share) string {
 			line += "; " + text
 		}
 		for _, former := range h.GetFormerKeeps() {
+			if former.GetRecovered() {
+				line += "\n  the recovered states stay until " + localText(former.GetUntil()) + "; `tarn share set --now` leaves them to the policy"
+				continue
+			}
 			line += fmt.Sprintf("\n  the former policy %s protects its states until %s; set it again to keep them", cmp.Or(former.GetKeep(), extraspec.KeepNone), localText(former.GetUntil()))
 		}
 		if n := int(h.GetExtent().GetWaitingStates()); n > 0 && len(h.GetFormerKeeps()) > 0 {

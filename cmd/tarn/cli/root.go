@@ -21,6 +21,7 @@ type root struct {
 	Doctor    local.DoctorCmd  `cmd:"" help:"Check this machine, and print a fix for each problem."`
 	Replicate replicateCmd     `cmd:"" help:"Serve an existing dataset, and keep a copy of it on another server."`
 	Takeover  takeoverCmd      `cmd:"" help:"Fail over from a server that is off, as in: tarn takeover --s1-is-off."`
+	Recover   recoverCmd       `cmd:"" help:"Bring a share, or one member of a tree, back from a copy. It overwrites nothing."`
 	Restore   local.RestoreCmd `cmd:"" help:"Restore the control plane from a backup, on this machine."`
 
 	AllowDataset local.AllowDatasetCmd `cmd:"" name:"allow-dataset" help:"As root, let tarn keep a dataset of this machine in place, also below /var or /opt."`

@@ -119,6 +119,7 @@ func (e *examination) checkLocalAgent(ctx context.Context) {
 		e.add(install.CheckLines(ctx, cfg.Listen)...)
 		if e.addDaemon(cfg.PKIDir, cfg.Join...); cfg.Offsite.Enabled {
 			e.ids = nil // the nodes need not reach it
+			e.add(checkContact(cfg))
 		}
 	}
 }

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/agent"
@@ -115,6 +117,9 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	if c.CA == "" && !slices.ContainsFunc(summary.Servers, func(s backup.Server) bool { return s.ID == certificateID(cfg.PKIDir) }) {
 		return command.Usage("the backup does not know this node, so it may be of another authority").Next("give --ca with the %s of that cluster, or a copy of it", install.NodePKI)
 	}
+	if err := a.printLastChanges(f, summary); err != nil {
+		return stateFailure(c.File, err)
+	}
 	if err := a.Confirm(ctx, c.Yes, "This sets the control plane back to %s. The data of shares stay as they are.", summary.TakenAt.Format(time.RFC3339)); err != nil {
 		return err
 	}
@@ -128,6 +133,23 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	}
 	fmt.Fprintf(a.Stderr, "the state of %s is restored; the one before is in %s\n", summary.TakenAt.Format(time.RFC3339), aside)
 	return nil
+}
+
+// tellingFields matches the fields in the details of an audit record that tell a reader who or what it was about.
+var tellingFields = regexp.MustCompile(`"(id|share_id|name|roles?|access_to|access_level|keep|tarn:keep)":("[^"]{0,100}"|\[[^]]{0,100}])`)
+
+// printLastChanges lists the last changes in a backup by which an intruder could stay in, or destroy history.
+func (a *App) printLastChanges(f *os.File, summary backup.Summary) error {
+	const listed = 12
+	changes, err := backup.LastChanges(f, summary, listed)
+	if len(changes) > 0 {
+		fmt.Fprintln(a.Stderr, "The last changes of users, access rules and policies in this backup. If one is an intruder's, take an earlier backup:")
+	}
+	for _, r := range changes {
+		details := strings.Join(tellingFields.FindAllString(r.GetDetails(), 6), " ")
+		fmt.Fprintf(a.Stderr, "  %s %s by %s: %s\n", localTime(r.GetAt().AsTime()), r.GetAction(), command.Printable(r.GetActor()), command.Printable(details))
+	}
+	return cmp.Or(err, rewind(f))
 }
 
 // restoreAgent issues the agent a certificate with the host id from the backup, and restarts it with a

@@ -89,6 +89,9 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 		}
 		return c.runStepsAndDoctor(ctx, a, steps)
 	}
+	if d, _ := readDaemons(); c.Join != "" && d.agent != nil && d.agent.Offsite.Enabled && checkContact(*d.agent).Level == install.Problem {
+		return c.rejoin(ctx, a, invitation)
+	}
 	fmt.Fprintf(a.Stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
 	return (&DoctorCmd{}).Run(ctx, a)
 }

@@ -183,8 +183,9 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 		}
 		steps = append(steps, step{"add pool " + pool + " to " + install.AgentFile + table, func(context.Context) error { return install.Append(install.AgentFile, table) }})
 	}
-	if len(steps) == 0 {
-		return nil, nil
+	seeds, err := c.seedSteps(ctx, *d.agent)
+	if steps = append(seeds, steps...); len(steps) == 0 || err != nil {
+		return nil, err
 	}
 	return append(steps, tellDeadman(), a.startAgent()), nil
 }

@@ -507,6 +507,8 @@ type AssignmentsResponse struct {
 	// assignments for the shares in changed_shares, and those for other shares are unchanged.
 	ChangesSince  uint64   `protobuf:"varint,230,opt,name=changes_since,json=changesSince,proto3" json:"changes_since,omitempty"`
 	ChangedShares []string `protobuf:"bytes,231,rep,name=changed_shares,json=changedShares,proto3" json:"changed_shares,omitempty"`
+	// The cluster has no such host.
+	UnknownHost   bool `protobuf:"varint,410,opt,name=unknown_host,json=unknownHost,proto3" json:"unknown_host,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -581,6 +583,13 @@ func (x *AssignmentsResponse) GetChangedShares() []string {
 		return x.ChangedShares
 	}
 	return nil
+}
+
+func (x *AssignmentsResponse) GetUnknownHost() bool {
+	if x != nil {
+		return x.UnknownHost
+	}
+	return false
 }
 
 // Assignment is the desired state of one replica on one host.
@@ -685,8 +694,12 @@ type Assignment struct {
 	GroupReverting bool `protobuf:"varint,362,opt,name=group_reverting,json=groupReverting,proto3" json:"group_reverting,omitempty"`
 	// For a member: the replica of its group's share on the same pool.
 	GroupReplicaId string `protobuf:"bytes,363,opt,name=group_replica_id,json=groupReplicaId,proto3" json:"group_replica_id,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// For an off-site replica. Not set while the cluster's record of the share may be outdated.
+	Label *CopyLabel `protobuf:"bytes,410,opt,name=label,proto3" json:"label,omitempty"`
+	// The replica is being filled by a recovery, and has to get and keep every state of its source.
+	Recovering    bool `protobuf:"varint,411,opt,name=recovering,proto3" json:"recovering,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
@@ -1067,6 +1080,20 @@ func (x *Assignment) GetGroupReplicaId() string {
 		return x.GroupReplicaId
 	}
 	return ""
+}
+
+func (x *Assignment) GetLabel() *CopyLabel {
+	if x != nil {
+		return x.Label
+	}
+	return nil
+}
+
+func (x *Assignment) GetRecovering() bool {
+	if x != nil {
+		return x.Recovering
+	}
+	return false
 }
 
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
@@ -2063,6 +2090,7 @@ type Inquiry struct {
 	//	*Inquiry_Manage
 	//	*Inquiry_Base
 	//	*Inquiry_History
+	//	*Inquiry_Copies
 	Question      isInquiry_Question `protobuf_oneof:"question"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2157,6 +2185,15 @@ func (x *Inquiry) GetHistory() *HistoryQuestion {
 	return nil
 }
 
+func (x *Inquiry) GetCopies() *CopiesQuestion {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_Copies); ok {
+			return x.Copies
+		}
+	}
+	return nil
+}
+
 type isInquiry_Question interface {
 	isInquiry_Question()
 }
@@ -2181,6 +2218,10 @@ type Inquiry_History struct {
 	History *HistoryQuestion `protobuf:"bytes,14,opt,name=history,proto3,oneof"`
 }
 
+type Inquiry_Copies struct {
+	Copies *CopiesQuestion `protobuf:"bytes,15,opt,name=copies,proto3,oneof"`
+}
+
 func (*Inquiry_Retention) isInquiry_Question() {}
 
 func (*Inquiry_Divergent) isInquiry_Question() {}
@@ -2190,6 +2231,8 @@ func (*Inquiry_Manage) isInquiry_Question() {}
 func (*Inquiry_Base) isInquiry_Question() {}
 
 func (*Inquiry_History) isInquiry_Question() {}
+
+func (*Inquiry_Copies) isInquiry_Question() {}
 
 // InquiryAnswer answers the inquiry of the same id.
 type InquiryAnswer struct {
@@ -2204,6 +2247,7 @@ type InquiryAnswer struct {
 	//	*InquiryAnswer_Manage
 	//	*InquiryAnswer_Base
 	//	*InquiryAnswer_History
+	//	*InquiryAnswer_Copies
 	Answer        isInquiryAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2305,6 +2349,15 @@ func (x *InquiryAnswer) GetHistory() *HistoryAnswer {
 	return nil
 }
 
+func (x *InquiryAnswer) GetCopies() *CopiesAnswer {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_Copies); ok {
+			return x.Copies
+		}
+	}
+	return nil
+}
+
 type isInquiryAnswer_Answer interface {
 	isInquiryAnswer_Answer()
 }
@@ -2329,6 +2382,10 @@ type InquiryAnswer_History struct {
 	History *HistoryAnswer `protobuf:"bytes,14,opt,name=history,proto3,oneof"`
 }
 
+type InquiryAnswer_Copies struct {
+	Copies *CopiesAnswer `protobuf:"bytes,15,opt,name=copies,proto3,oneof"`
+}
+
 func (*InquiryAnswer_Retention) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
@@ -2338,6 +2395,8 @@ func (*InquiryAnswer_Manage) isInquiryAnswer_Answer() {}
 func (*InquiryAnswer_Base) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_History) isInquiryAnswer_Answer() {}
+
+func (*InquiryAnswer_Copies) isInquiryAnswer_Answer() {}
 
 // RetentionQuestion asks which snapshots retention would keep and remove under the policy keep.
 type RetentionQuestion struct {
@@ -4415,6 +4474,286 @@ func (x *Place) GetPath() string {
 	return ""
 }
 
+// CopiesQuestion asks which datasets with states of shares a host has, whether the cluster knows them or not.
+type CopiesQuestion struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty for all pools.
+	Pool          string `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiesQuestion) Reset() {
+	*x = CopiesQuestion{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiesQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiesQuestion) ProtoMessage() {}
+
+func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiesQuestion.ProtoReflect.Descriptor instead.
+func (*CopiesQuestion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *CopiesQuestion) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+type CopiesAnswer struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Copies []*StoredCopy          `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`
+	// The pools that could not be listed, because they are not imported.
+	AbsentPools   []string `protobuf:"bytes,2,rep,name=absent_pools,json=absentPools,proto3" json:"absent_pools,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiesAnswer) Reset() {
+	*x = CopiesAnswer{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiesAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiesAnswer) ProtoMessage() {}
+
+func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiesAnswer.ProtoReflect.Descriptor instead.
+func (*CopiesAnswer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *CopiesAnswer) GetCopies() []*StoredCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *CopiesAnswer) GetAbsentPools() []string {
+	if x != nil {
+		return x.AbsentPools
+	}
+	return nil
+}
+
+// StoredCopy is a dataset with states of a share.
+type StoredCopy struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Guid    uint64                 `protobuf:"fixed64,2,opt,name=guid,proto3" json:"guid,omitempty"`
+	// From the dataset's marks.
+	ShareId   string `protobuf:"bytes,3,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	ReplicaId string `protobuf:"bytes,4,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	Epoch     uint64 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Encrypted bool   `protobuf:"varint,6,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	// It has states that the share has left behind, as by a revert.
+	Divergent bool `protobuf:"varint,7,opt,name=divergent,proto3" json:"divergent,omitempty"`
+	// The share's name as far as the host knows it, or else the name that the dataset had below its pool.
+	Name string `protobuf:"bytes,8,opt,name=name,proto3" json:"name,omitempty"`
+	// Only an off-site host has labels.
+	Label     *CopyLabel             `protobuf:"bytes,9,opt,name=label,proto3" json:"label,omitempty"`
+	UsedBytes int64                  `protobuf:"varint,10,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	States    int32                  `protobuf:"varint,11,opt,name=states,proto3" json:"states,omitempty"`
+	NewestAt  *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=newest_at,json=newestAt,proto3" json:"newest_at,omitempty"`
+	// For a share of a group that has states after the newest moment that all members have: its state at that moment.
+	AtMoment *RecoveryGoal `protobuf:"bytes,13,opt,name=at_moment,json=atMoment,proto3" json:"at_moment,omitempty"`
+	// That moment, for each share of a group.
+	Moment *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=moment,proto3" json:"moment,omitempty"`
+	// When home stopped updating the copy, or ordered its deletion; and whether that is more than the hold time ago.
+	LeftAt *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=left_at,json=leftAt,proto3" json:"left_at,omitempty"`
+	Former bool                   `protobuf:"varint,16,opt,name=former,proto3" json:"former,omitempty"`
+	// A retention policy that has all rules which the host follows, with those that it holds.
+	Keep          string `protobuf:"bytes,17,opt,name=keep,proto3" json:"keep,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredCopy) Reset() {
+	*x = StoredCopy{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredCopy) ProtoMessage() {}
+
+func (x *StoredCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredCopy.ProtoReflect.Descriptor instead.
+func (*StoredCopy) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *StoredCopy) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *StoredCopy) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
+func (x *StoredCopy) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *StoredCopy) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *StoredCopy) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *StoredCopy) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *StoredCopy) GetDivergent() bool {
+	if x != nil {
+		return x.Divergent
+	}
+	return false
+}
+
+func (x *StoredCopy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StoredCopy) GetLabel() *CopyLabel {
+	if x != nil {
+		return x.Label
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *StoredCopy) GetStates() int32 {
+	if x != nil {
+		return x.States
+	}
+	return 0
+}
+
+func (x *StoredCopy) GetNewestAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NewestAt
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetAtMoment() *RecoveryGoal {
+	if x != nil {
+		return x.AtMoment
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetMoment() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Moment
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetLeftAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LeftAt
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetFormer() bool {
+	if x != nil {
+		return x.Former
+	}
+	return false
+}
+
+func (x *StoredCopy) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
@@ -4446,14 +4785,15 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0eafter_revision\x18\x02 \x01(\x04R\rafterRevision\x124\n" +
 	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12$\n" +
 	"\rtakes_changes\x18\xe6\x01 \x01(\bR\ftakesChanges\x12\x1c\n" +
-	"\tmin_index\x18\xf0\x01 \x01(\x04R\bminIndex\"\x81\x02\n" +
+	"\tmin_index\x18\xf0\x01 \x01(\x04R\bminIndex\"\xa5\x02\n" +
 	"\x13AssignmentsResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tunchanged\x18\x02 \x01(\bR\tunchanged\x125\n" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xfd\x0e\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xc9\x0f\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -4512,7 +4852,11 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\treverting\x18\xe8\x02 \x01(\bR\treverting\x12\x17\n" +
 	"\x06paused\x18\xe9\x02 \x01(\bR\x06paused\x12(\n" +
 	"\x0fgroup_reverting\x18\xea\x02 \x01(\bR\x0egroupReverting\x12)\n" +
-	"\x10group_replica_id\x18\xeb\x02 \x01(\tR\x0egroupReplicaId\"c\n" +
+	"\x10group_replica_id\x18\xeb\x02 \x01(\tR\x0egroupReplicaId\x12)\n" +
+	"\x05label\x18\x9a\x03 \x01(\v2\x12.tarn.v1.CopyLabelR\x05label\x12\x1f\n" +
+	"\n" +
+	"recovering\x18\x9b\x03 \x01(\bR\n" +
+	"recovering\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -4601,7 +4945,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
 	"\asent_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x122\n" +
 	"\x12peer_clock_differs\x18\xdf\x02 \x01(\bH\x00R\x10peerClockDiffers\x88\x01\x01B\x15\n" +
-	"\x13_peer_clock_differs\"\xb3\x02\n" +
+	"\x13_peer_clock_differs\"\xe6\x02\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -4609,9 +4953,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tdivergent\x18\v \x01(\v2\x1a.tarn.v1.DivergentQuestionH\x00R\tdivergent\x121\n" +
 	"\x06manage\x18\f \x01(\v2\x17.tarn.v1.ManageQuestionH\x00R\x06manage\x12+\n" +
 	"\x04base\x18\r \x01(\v2\x15.tarn.v1.BaseQuestionH\x00R\x04base\x124\n" +
-	"\ahistory\x18\x0e \x01(\v2\x18.tarn.v1.HistoryQuestionH\x00R\ahistoryB\n" +
+	"\ahistory\x18\x0e \x01(\v2\x18.tarn.v1.HistoryQuestionH\x00R\ahistory\x121\n" +
+	"\x06copies\x18\x0f \x01(\v2\x17.tarn.v1.CopiesQuestionH\x00R\x06copiesB\n" +
 	"\n" +
-	"\bquestion\"\xc6\x02\n" +
+	"\bquestion\"\xf7\x02\n" +
 	"\rInquiryAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x129\n" +
@@ -4620,7 +4965,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tdivergent\x18\v \x01(\v2\x18.tarn.v1.DivergentDetailH\x00R\tdivergent\x120\n" +
 	"\x06manage\x18\f \x01(\v2\x16.tarn.v1.ManageFindingH\x00R\x06manage\x12*\n" +
 	"\x04base\x18\r \x01(\v2\x14.tarn.v1.BaseFindingH\x00R\x04base\x122\n" +
-	"\ahistory\x18\x0e \x01(\v2\x16.tarn.v1.HistoryAnswerH\x00R\ahistoryB\b\n" +
+	"\ahistory\x18\x0e \x01(\v2\x16.tarn.v1.HistoryAnswerH\x00R\ahistory\x12/\n" +
+	"\x06copies\x18\x0f \x01(\v2\x15.tarn.v1.CopiesAnswerH\x00R\x06copiesB\b\n" +
 	"\x06answer\"\xa1\x01\n" +
 	"\x11RetentionQuestion\x12\x1d\n" +
 	"\n" +
@@ -4807,7 +5153,34 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\aclients\x18\x02 \x03(\tR\aclients\"5\n" +
 	"\x05Place\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path*R\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"$\n" +
+	"\x0eCopiesQuestion\x12\x12\n" +
+	"\x04pool\x18\x01 \x01(\tR\x04pool\"^\n" +
+	"\fCopiesAnswer\x12+\n" +
+	"\x06copies\x18\x01 \x03(\v2\x13.tarn.v1.StoredCopyR\x06copies\x12!\n" +
+	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xbd\x04\n" +
+	"\n" +
+	"StoredCopy\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
+	"\x04guid\x18\x02 \x01(\x06R\x04guid\x12\x19\n" +
+	"\bshare_id\x18\x03 \x01(\tR\ashareId\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x04 \x01(\tR\treplicaId\x12\x14\n" +
+	"\x05epoch\x18\x05 \x01(\x04R\x05epoch\x12\x1c\n" +
+	"\tencrypted\x18\x06 \x01(\bR\tencrypted\x12\x1c\n" +
+	"\tdivergent\x18\a \x01(\bR\tdivergent\x12\x12\n" +
+	"\x04name\x18\b \x01(\tR\x04name\x12(\n" +
+	"\x05label\x18\t \x01(\v2\x12.tarn.v1.CopyLabelR\x05label\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\n" +
+	" \x01(\x03R\tusedBytes\x12\x16\n" +
+	"\x06states\x18\v \x01(\x05R\x06states\x127\n" +
+	"\tnewest_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\bnewestAt\x122\n" +
+	"\tat_moment\x18\r \x01(\v2\x15.tarn.v1.RecoveryGoalR\batMoment\x122\n" +
+	"\x06moment\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x123\n" +
+	"\aleft_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\x06leftAt\x12\x16\n" +
+	"\x06former\x18\x10 \x01(\bR\x06former\x12\x12\n" +
+	"\x04keep\x18\x11 \x01(\tR\x04keep*R\n" +
 	"\x06Squash\x12\x16\n" +
 	"\x12SQUASH_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
@@ -4835,7 +5208,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(Squash)(0),                   // 0: tarn.v1.Squash
 	(*LeaveRequest)(nil),          // 1: tarn.v1.LeaveRequest
@@ -4882,150 +5255,164 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*Endpoint)(nil),              // 42: tarn.v1.Endpoint
 	(*Connections)(nil),           // 43: tarn.v1.Connections
 	(*Place)(nil),                 // 44: tarn.v1.Place
-	(*Host)(nil),                  // 45: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 47: tarn.v1.PurgeOrder
-	(Role)(0),                     // 48: tarn.v1.Role
-	(*LineageEntry)(nil),          // 49: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 50: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 51: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 52: tarn.v1.Mirror
-	(*Tree)(nil),                  // 53: tarn.v1.Tree
-	(*Offsite)(nil),               // 54: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 55: google.protobuf.Timestamp
-	(AccessLevel)(0),              // 56: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 57: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 58: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 59: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 60: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 61: tarn.v1.HeldOrder
-	(*GossipOrders)(nil),          // 62: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 63: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 64: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 65: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 66: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 67: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 68: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 69: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 70: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 71: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 72: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 73: tarn.v1.TreeSurvey
+	(*CopiesQuestion)(nil),        // 45: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 46: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 47: tarn.v1.StoredCopy
+	(*Host)(nil),                  // 48: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 49: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 50: tarn.v1.PurgeOrder
+	(Role)(0),                     // 51: tarn.v1.Role
+	(*LineageEntry)(nil),          // 52: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 53: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 54: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 55: tarn.v1.Mirror
+	(*Tree)(nil),                  // 56: tarn.v1.Tree
+	(*Offsite)(nil),               // 57: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 58: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 59: tarn.v1.CopyLabel
+	(AccessLevel)(0),              // 60: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 61: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 62: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 63: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 64: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 65: tarn.v1.HeldOrder
+	(*GossipOrders)(nil),          // 66: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 67: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 68: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 69: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 70: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 71: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 72: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 73: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 74: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 75: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 76: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 77: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 78: tarn.v1.RecoveryGoal
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	3,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	45,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	45,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	48,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	48,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	6,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	46,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	49,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	9,   // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	47,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	48,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	50,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	51,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	11,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	12,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	14,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	14,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	15,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	46,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	46,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	49,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	49,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	17,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	49,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	52,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	13,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	50,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	51,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	53,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	54,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	10,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	52,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	53,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	54,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	55,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	51,  // 25: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	55,  // 26: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	11,  // 27: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	16,  // 28: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	0,   // 29: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	42,  // 30: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	42,  // 31: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	56,  // 32: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	31,  // 33: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	29,  // 34: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	57,  // 35: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 36: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	58,  // 37: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	59,  // 38: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	28,  // 39: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	60,  // 40: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	55,  // 41: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	55,  // 42: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	43,  // 43: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	61,  // 44: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	20,  // 45: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	62,  // 46: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	6,   // 47: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	43,  // 48: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	55,  // 49: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	22,  // 50: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	25,  // 51: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	26,  // 52: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	27,  // 53: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	23,  // 54: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	63,  // 55: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	64,  // 56: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	65,  // 57: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	66,  // 58: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	24,  // 59: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	51,  // 60: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	55,  // 61: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	55,  // 62: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	67,  // 63: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	53,  // 64: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	51,  // 65: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	30,  // 66: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	48,  // 67: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	55,  // 68: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	46,  // 69: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	68,  // 70: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	36,  // 71: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	69,  // 72: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	37,  // 73: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	70,  // 74: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	38,  // 75: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	38,  // 76: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	58,  // 77: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	71,  // 78: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	35,  // 79: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	72,  // 80: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	34,  // 81: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	32,  // 82: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	44,  // 83: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	73,  // 84: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	33,  // 85: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	46,  // 86: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	55,  // 87: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	55,  // 88: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	55,  // 89: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	55,  // 90: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	55,  // 91: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	40,  // 92: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	40,  // 93: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	40,  // 94: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	46,  // 95: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	46,  // 96: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	46,  // 97: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	4,   // 98: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	7,   // 99: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	18,  // 100: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	39,  // 101: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	1,   // 102: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	5,   // 103: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	8,   // 104: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	19,  // 105: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	41,  // 106: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	2,   // 107: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	103, // [103:108] is the sub-list for method output_type
-	98,  // [98:103] is the sub-list for method input_type
-	98,  // [98:98] is the sub-list for extension type_name
-	98,  // [98:98] is the sub-list for extension extendee
-	0,   // [0:98] is the sub-list for field type_name
+	55,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	56,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	57,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	58,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	59,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	54,  // 26: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	58,  // 27: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	11,  // 28: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	16,  // 29: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	0,   // 30: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	42,  // 31: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	42,  // 32: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	60,  // 33: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	31,  // 34: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	29,  // 35: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	61,  // 36: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 37: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	62,  // 38: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	63,  // 39: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	28,  // 40: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	64,  // 41: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	58,  // 42: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	58,  // 43: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	43,  // 44: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	65,  // 45: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	20,  // 46: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	66,  // 47: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	6,   // 48: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	43,  // 49: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	58,  // 50: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	22,  // 51: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	25,  // 52: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	26,  // 53: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	27,  // 54: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	23,  // 55: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	45,  // 56: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	67,  // 57: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	68,  // 58: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	69,  // 59: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	70,  // 60: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	24,  // 61: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	46,  // 62: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	54,  // 63: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	58,  // 64: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	58,  // 65: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	71,  // 66: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	56,  // 67: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	54,  // 68: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	30,  // 69: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	51,  // 70: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	58,  // 71: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	49,  // 72: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	72,  // 73: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	36,  // 74: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	73,  // 75: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	37,  // 76: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	74,  // 77: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	38,  // 78: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	38,  // 79: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	62,  // 80: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	75,  // 81: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	35,  // 82: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	76,  // 83: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	34,  // 84: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	32,  // 85: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	44,  // 86: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	77,  // 87: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	33,  // 88: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	49,  // 89: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	58,  // 90: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	58,  // 91: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	58,  // 92: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	58,  // 93: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	58,  // 94: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	40,  // 95: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	40,  // 96: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	40,  // 97: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	49,  // 98: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	49,  // 99: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	49,  // 100: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	47,  // 101: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	59,  // 102: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	58,  // 103: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	78,  // 104: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	58,  // 105: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	58,  // 106: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	4,   // 107: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	7,   // 108: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	18,  // 109: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	39,  // 110: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	1,   // 111: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	5,   // 112: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	8,   // 113: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	19,  // 114: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	41,  // 115: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	2,   // 116: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	112, // [112:117] is the sub-list for method output_type
+	107, // [107:112] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -5042,6 +5429,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_Manage)(nil),
 		(*Inquiry_Base)(nil),
 		(*Inquiry_History)(nil),
+		(*Inquiry_Copies)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[20].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
@@ -5049,6 +5437,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_Manage)(nil),
 		(*InquiryAnswer_Base)(nil),
 		(*InquiryAnswer_History)(nil),
+		(*InquiryAnswer_Copies)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
@@ -5057,7 +5446,7 @@ func file_tarn_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   44,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

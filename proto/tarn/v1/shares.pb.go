@@ -138,6 +138,128 @@ func (Condition) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{1}
 }
 
+type RecoveryKind int32
+
+const (
+	RecoveryKind_RECOVERY_KIND_UNSPECIFIED RecoveryKind = 0
+	// The cluster knows the share, and its replicas are lost.
+	RecoveryKind_RECOVERY_KIND_LOST RecoveryKind = 1
+	// The cluster does not know the share. It gets its former id, name and path.
+	RecoveryKind_RECOVERY_KIND_FOUND RecoveryKind = 2
+	// The copy becomes a new share, without the former path, address and access rules.
+	RecoveryKind_RECOVERY_KIND_NEW RecoveryKind = 3
+	// An earlier request has begun its recovery, which may be complete.
+	RecoveryKind_RECOVERY_KIND_BEGUN RecoveryKind = 4
+)
+
+// Enum value maps for RecoveryKind.
+var (
+	RecoveryKind_name = map[int32]string{
+		0: "RECOVERY_KIND_UNSPECIFIED",
+		1: "RECOVERY_KIND_LOST",
+		2: "RECOVERY_KIND_FOUND",
+		3: "RECOVERY_KIND_NEW",
+		4: "RECOVERY_KIND_BEGUN",
+	}
+	RecoveryKind_value = map[string]int32{
+		"RECOVERY_KIND_UNSPECIFIED": 0,
+		"RECOVERY_KIND_LOST":        1,
+		"RECOVERY_KIND_FOUND":       2,
+		"RECOVERY_KIND_NEW":         3,
+		"RECOVERY_KIND_BEGUN":       4,
+	}
+)
+
+func (x RecoveryKind) Enum() *RecoveryKind {
+	p := new(RecoveryKind)
+	*p = x
+	return p
+}
+
+func (x RecoveryKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RecoveryKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_shares_proto_enumTypes[2].Descriptor()
+}
+
+func (RecoveryKind) Type() protoreflect.EnumType {
+	return &file_tarn_v1_shares_proto_enumTypes[2]
+}
+
+func (x RecoveryKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RecoveryKind.Descriptor instead.
+func (RecoveryKind) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{2}
+}
+
+type LeftReason int32
+
+const (
+	LeftReason_LEFT_REASON_UNSPECIFIED LeftReason = 0
+	// It has states that the share left behind.
+	LeftReason_LEFT_REASON_DIVERGENT LeftReason = 1
+	// It is of a former member or share, which left more than the hold time ago, or whose group is not lost.
+	LeftReason_LEFT_REASON_FORMER LeftReason = 2
+	// A newer copy of the same name comes back.
+	LeftReason_LEFT_REASON_OLDER LeftReason = 3
+	// Neither the host nor the cluster has a description of its share.
+	LeftReason_LEFT_REASON_UNLABELLED LeftReason = 4
+	// The cluster lists a copy of a lost share or member, and the host has no complete one.
+	LeftReason_LEFT_REASON_NO_COPY LeftReason = 5
+)
+
+// Enum value maps for LeftReason.
+var (
+	LeftReason_name = map[int32]string{
+		0: "LEFT_REASON_UNSPECIFIED",
+		1: "LEFT_REASON_DIVERGENT",
+		2: "LEFT_REASON_FORMER",
+		3: "LEFT_REASON_OLDER",
+		4: "LEFT_REASON_UNLABELLED",
+		5: "LEFT_REASON_NO_COPY",
+	}
+	LeftReason_value = map[string]int32{
+		"LEFT_REASON_UNSPECIFIED": 0,
+		"LEFT_REASON_DIVERGENT":   1,
+		"LEFT_REASON_FORMER":      2,
+		"LEFT_REASON_OLDER":       3,
+		"LEFT_REASON_UNLABELLED":  4,
+		"LEFT_REASON_NO_COPY":     5,
+	}
+)
+
+func (x LeftReason) Enum() *LeftReason {
+	p := new(LeftReason)
+	*p = x
+	return p
+}
+
+func (x LeftReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LeftReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_shares_proto_enumTypes[3].Descriptor()
+}
+
+func (LeftReason) Type() protoreflect.EnumType {
+	return &file_tarn_v1_shares_proto_enumTypes[3]
+}
+
+func (x LeftReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LeftReason.Descriptor instead.
+func (LeftReason) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{3}
+}
+
 type Empty struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3389,6 +3511,392 @@ func (x *RecoverReplicaRequest) GetDryRun() bool {
 	return false
 }
 
+type RecoverSharesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The host that has the copies, as HOST or HOST#POOL.
+	FromHost string `protobuf:"bytes,1,opt,name=from_host,json=fromHost,proto3" json:"from_host,omitempty"`
+	// Names or ids of shares, or datasets of copies. Empty for all shares that are lost.
+	Names []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
+	// The host for the shares, as in RecoverReplicaRequest.
+	ToHost string `protobuf:"bytes,3,opt,name=to_host,json=toHost,proto3" json:"to_host,omitempty"`
+	// A share whose owner is alive or silent comes back as a new share. A host that is down then counts as silent.
+	Beside bool `protobuf:"varint,4,opt,name=beside,proto3" json:"beside,omitempty"`
+	// With one name: the dataset of a new share.
+	Into string `protobuf:"bytes,5,opt,name=into,proto3" json:"into,omitempty"`
+	// Each member of a group goes on from its newest state, instead of from the newest moment that all have.
+	Newest bool `protobuf:"varint,6,opt,name=newest,proto3" json:"newest,omitempty"`
+	// Return the plan, and change nothing.
+	DryRun        bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverSharesRequest) Reset() {
+	*x = RecoverSharesRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverSharesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverSharesRequest) ProtoMessage() {}
+
+func (x *RecoverSharesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverSharesRequest.ProtoReflect.Descriptor instead.
+func (*RecoverSharesRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *RecoverSharesRequest) GetFromHost() string {
+	if x != nil {
+		return x.FromHost
+	}
+	return ""
+}
+
+func (x *RecoverSharesRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *RecoverSharesRequest) GetToHost() string {
+	if x != nil {
+		return x.ToHost
+	}
+	return ""
+}
+
+func (x *RecoverSharesRequest) GetBeside() bool {
+	if x != nil {
+		return x.Beside
+	}
+	return false
+}
+
+func (x *RecoverSharesRequest) GetInto() string {
+	if x != nil {
+		return x.Into
+	}
+	return ""
+}
+
+func (x *RecoverSharesRequest) GetNewest() bool {
+	if x != nil {
+		return x.Newest
+	}
+	return false
+}
+
+func (x *RecoverSharesRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+// Recovery is the plan of a recovery.
+type Recovery struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Shares []*RecoveredShare      `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
+	Left   []*LeftCopy            `protobuf:"bytes,2,rep,name=left,proto3" json:"left,omitempty"`
+	// The pools of the copies' host that are not imported.
+	AbsentPools   []string `protobuf:"bytes,3,rep,name=absent_pools,json=absentPools,proto3" json:"absent_pools,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Recovery) Reset() {
+	*x = Recovery{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Recovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Recovery) ProtoMessage() {}
+
+func (x *Recovery) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
+func (*Recovery) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *Recovery) GetShares() []*RecoveredShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+func (x *Recovery) GetLeft() []*LeftCopy {
+	if x != nil {
+		return x.Left
+	}
+	return nil
+}
+
+func (x *Recovery) GetAbsentPools() []string {
+	if x != nil {
+		return x.AbsentPools
+	}
+	return nil
+}
+
+// RecoveredShare is a share or a group that comes back.
+type RecoveredShare struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	Name    string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Kind    RecoveryKind           `protobuf:"varint,3,opt,name=kind,proto3,enum=tarn.v1.RecoveryKind" json:"kind,omitempty"`
+	// Its dataset or container, and where that is mounted. Both are empty unless it is in place.
+	Dataset string `protobuf:"bytes,4,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Path    string `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`
+	Group   bool   `protobuf:"varint,6,opt,name=group,proto3" json:"group,omitempty"`
+	// These count its members, too.
+	Datasets  int32 `protobuf:"varint,7,opt,name=datasets,proto3" json:"datasets,omitempty"`
+	States    int32 `protobuf:"varint,8,opt,name=states,proto3" json:"states,omitempty"`
+	UsedBytes int64 `protobuf:"varint,9,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	// The time of the state from which it goes on.
+	Moment *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=moment,proto3" json:"moment,omitempty"`
+	// The members that have later states. Those come back as divergent copies.
+	NewerMembers []string `protobuf:"bytes,11,rep,name=newer_members,json=newerMembers,proto3" json:"newer_members,omitempty"`
+	// The replicas that are given up, as HOST#POOL.
+	GivenUp []string `protobuf:"bytes,12,rep,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
+	// Why it cannot come back now, with the remedy. If a host has yet to report, waits is set.
+	Obstacle      string `protobuf:"bytes,13,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	Waits         bool   `protobuf:"varint,14,opt,name=waits,proto3" json:"waits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveredShare) Reset() {
+	*x = RecoveredShare{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveredShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveredShare) ProtoMessage() {}
+
+func (x *RecoveredShare) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveredShare.ProtoReflect.Descriptor instead.
+func (*RecoveredShare) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *RecoveredShare) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *RecoveredShare) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RecoveredShare) GetKind() RecoveryKind {
+	if x != nil {
+		return x.Kind
+	}
+	return RecoveryKind_RECOVERY_KIND_UNSPECIFIED
+}
+
+func (x *RecoveredShare) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *RecoveredShare) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *RecoveredShare) GetGroup() bool {
+	if x != nil {
+		return x.Group
+	}
+	return false
+}
+
+func (x *RecoveredShare) GetDatasets() int32 {
+	if x != nil {
+		return x.Datasets
+	}
+	return 0
+}
+
+func (x *RecoveredShare) GetStates() int32 {
+	if x != nil {
+		return x.States
+	}
+	return 0
+}
+
+func (x *RecoveredShare) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *RecoveredShare) GetMoment() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Moment
+	}
+	return nil
+}
+
+func (x *RecoveredShare) GetNewerMembers() []string {
+	if x != nil {
+		return x.NewerMembers
+	}
+	return nil
+}
+
+func (x *RecoveredShare) GetGivenUp() []string {
+	if x != nil {
+		return x.GivenUp
+	}
+	return nil
+}
+
+func (x *RecoveredShare) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
+func (x *RecoveredShare) GetWaits() bool {
+	if x != nil {
+		return x.Waits
+	}
+	return false
+}
+
+// LeftCopy is a copy that a recovery leaves behind.
+type LeftCopy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Empty with LEFT_REASON_NO_COPY.
+	Dataset       string                 `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Reason        LeftReason             `protobuf:"varint,3,opt,name=reason,proto3,enum=tarn.v1.LeftReason" json:"reason,omitempty"`
+	NewestAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=newest_at,json=newestAt,proto3" json:"newest_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeftCopy) Reset() {
+	*x = LeftCopy{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeftCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeftCopy) ProtoMessage() {}
+
+func (x *LeftCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeftCopy.ProtoReflect.Descriptor instead.
+func (*LeftCopy) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *LeftCopy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LeftCopy) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *LeftCopy) GetReason() LeftReason {
+	if x != nil {
+		return x.Reason
+	}
+	return LeftReason_LEFT_REASON_UNSPECIFIED
+}
+
+func (x *LeftCopy) GetNewestAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NewestAt
+	}
+	return nil
+}
+
 type SetReplicaKeepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3402,7 +3910,7 @@ type SetReplicaKeepRequest struct {
 
 func (x *SetReplicaKeepRequest) Reset() {
 	*x = SetReplicaKeepRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +3922,7 @@ func (x *SetReplicaKeepRequest) String() string {
 func (*SetReplicaKeepRequest) ProtoMessage() {}
 
 func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +3935,7 @@ func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaKeepRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicaKeepRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetReplicaKeepRequest) GetId() string {
@@ -3473,7 +3981,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3485,7 +3993,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3498,7 +4006,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListReplicasRequest) GetLimit() int32 {
@@ -3589,7 +4097,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3601,7 +4109,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3614,7 +4122,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -3662,7 +4170,7 @@ type PromoteReplicaRequest struct {
 
 func (x *PromoteReplicaRequest) Reset() {
 	*x = PromoteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3674,7 +4182,7 @@ func (x *PromoteReplicaRequest) String() string {
 func (*PromoteReplicaRequest) ProtoMessage() {}
 
 func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3687,7 +4195,7 @@ func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PromoteReplicaRequest) GetId() string {
@@ -3751,7 +4259,7 @@ type PromoteReplicaResponse struct {
 
 func (x *PromoteReplicaResponse) Reset() {
 	*x = PromoteReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3763,7 +4271,7 @@ func (x *PromoteReplicaResponse) String() string {
 func (*PromoteReplicaResponse) ProtoMessage() {}
 
 func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3776,7 +4284,7 @@ func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PromoteReplicaResponse) GetReplica() *Replica {
@@ -3817,7 +4325,7 @@ type PromotionPreview struct {
 
 func (x *PromotionPreview) Reset() {
 	*x = PromotionPreview{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3829,7 +4337,7 @@ func (x *PromotionPreview) String() string {
 func (*PromotionPreview) ProtoMessage() {}
 
 func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3842,7 +4350,7 @@ func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionPreview.ProtoReflect.Descriptor instead.
 func (*PromotionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PromotionPreview) GetObstacle() string {
@@ -3885,7 +4393,7 @@ type GetPromotionRequest struct {
 
 func (x *GetPromotionRequest) Reset() {
 	*x = GetPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3897,7 +4405,7 @@ func (x *GetPromotionRequest) String() string {
 func (*GetPromotionRequest) ProtoMessage() {}
 
 func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3910,7 +4418,7 @@ func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPromotionRequest.ProtoReflect.Descriptor instead.
 func (*GetPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetPromotionRequest) GetOpId() string {
@@ -3944,7 +4452,7 @@ type ListPromotionsRequest struct {
 
 func (x *ListPromotionsRequest) Reset() {
 	*x = ListPromotionsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3956,7 +4464,7 @@ func (x *ListPromotionsRequest) String() string {
 func (*ListPromotionsRequest) ProtoMessage() {}
 
 func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3969,7 +4477,7 @@ func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsRequest.ProtoReflect.Descriptor instead.
 func (*ListPromotionsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListPromotionsRequest) GetShareId() string {
@@ -3995,7 +4503,7 @@ type ListPromotionsResponse struct {
 
 func (x *ListPromotionsResponse) Reset() {
 	*x = ListPromotionsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4515,7 @@ func (x *ListPromotionsResponse) String() string {
 func (*ListPromotionsResponse) ProtoMessage() {}
 
 func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4528,7 @@ func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsResponse.ProtoReflect.Descriptor instead.
 func (*ListPromotionsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListPromotionsResponse) GetPromotions() []*Promotion {
@@ -4040,7 +4548,7 @@ type CancelPromotionRequest struct {
 
 func (x *CancelPromotionRequest) Reset() {
 	*x = CancelPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4052,7 +4560,7 @@ func (x *CancelPromotionRequest) String() string {
 func (*CancelPromotionRequest) ProtoMessage() {}
 
 func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4065,7 +4573,7 @@ func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotionRequest.ProtoReflect.Descriptor instead.
 func (*CancelPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *CancelPromotionRequest) GetShareId() string {
@@ -4093,7 +4601,7 @@ type DeleteReplicaRequest struct {
 
 func (x *DeleteReplicaRequest) Reset() {
 	*x = DeleteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4613,7 @@ func (x *DeleteReplicaRequest) String() string {
 func (*DeleteReplicaRequest) ProtoMessage() {}
 
 func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4626,7 @@ func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeleteReplicaRequest) GetId() string {
@@ -4152,7 +4660,7 @@ type UnmanageReplicaRequest struct {
 
 func (x *UnmanageReplicaRequest) Reset() {
 	*x = UnmanageReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4164,7 +4672,7 @@ func (x *UnmanageReplicaRequest) String() string {
 func (*UnmanageReplicaRequest) ProtoMessage() {}
 
 func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4177,7 +4685,7 @@ func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UnmanageReplicaRequest) GetId() string {
@@ -4210,7 +4718,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4222,7 +4730,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4235,7 +4743,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CreateSnapshotRequest) GetId() string {
@@ -4295,7 +4803,7 @@ type ManageSnapshotRequest struct {
 
 func (x *ManageSnapshotRequest) Reset() {
 	*x = ManageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4307,7 +4815,7 @@ func (x *ManageSnapshotRequest) String() string {
 func (*ManageSnapshotRequest) ProtoMessage() {}
 
 func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4320,7 +4828,7 @@ func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*ManageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ManageSnapshotRequest) GetId() string {
@@ -4375,7 +4883,7 @@ type UnmanageSnapshotRequest struct {
 
 func (x *UnmanageSnapshotRequest) Reset() {
 	*x = UnmanageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4387,7 +4895,7 @@ func (x *UnmanageSnapshotRequest) String() string {
 func (*UnmanageSnapshotRequest) ProtoMessage() {}
 
 func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4400,7 +4908,7 @@ func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UnmanageSnapshotRequest) GetId() string {
@@ -4432,7 +4940,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4444,7 +4952,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4457,7 +4965,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListSnapshotsRequest) GetLimit() int32 {
@@ -4520,7 +5028,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4532,7 +5040,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4545,7 +5053,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -4582,7 +5090,7 @@ type UpdateSnapshotRequest struct {
 
 func (x *UpdateSnapshotRequest) Reset() {
 	*x = UpdateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4594,7 +5102,7 @@ func (x *UpdateSnapshotRequest) String() string {
 func (*UpdateSnapshotRequest) ProtoMessage() {}
 
 func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4607,7 +5115,7 @@ func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UpdateSnapshotRequest) GetId() string {
@@ -4656,7 +5164,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4668,7 +5176,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4681,7 +5189,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DeleteSnapshotRequest) GetId() string {
@@ -4711,7 +5219,7 @@ type ListSnapshotInstancesRequest struct {
 
 func (x *ListSnapshotInstancesRequest) Reset() {
 	*x = ListSnapshotInstancesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4723,7 +5231,7 @@ func (x *ListSnapshotInstancesRequest) String() string {
 func (*ListSnapshotInstancesRequest) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4736,7 +5244,7 @@ func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListSnapshotInstancesRequest) GetLimit() int32 {
@@ -4784,7 +5292,7 @@ type ListSnapshotInstancesResponse struct {
 
 func (x *ListSnapshotInstancesResponse) Reset() {
 	*x = ListSnapshotInstancesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4796,7 +5304,7 @@ func (x *ListSnapshotInstancesResponse) String() string {
 func (*ListSnapshotInstancesResponse) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +5317,7 @@ func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListSnapshotInstancesResponse) GetSnapshotInstances() []*SnapshotInstance {
@@ -4845,7 +5353,7 @@ type AllowAccessRequest struct {
 
 func (x *AllowAccessRequest) Reset() {
 	*x = AllowAccessRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4857,7 +5365,7 @@ func (x *AllowAccessRequest) String() string {
 func (*AllowAccessRequest) ProtoMessage() {}
 
 func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4870,7 +5378,7 @@ func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccessRequest.ProtoReflect.Descriptor instead.
 func (*AllowAccessRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AllowAccessRequest) GetId() string {
@@ -4944,7 +5452,7 @@ type CreateLockRequest struct {
 
 func (x *CreateLockRequest) Reset() {
 	*x = CreateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4956,7 +5464,7 @@ func (x *CreateLockRequest) String() string {
 func (*CreateLockRequest) ProtoMessage() {}
 
 func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4969,7 +5477,7 @@ func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
 func (*CreateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CreateLockRequest) GetId() string {
@@ -5021,7 +5529,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5033,7 +5541,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5046,7 +5554,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListLocksRequest) GetLimit() int32 {
@@ -5094,7 +5602,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5106,7 +5614,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5119,7 +5627,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListLocksResponse) GetLocks() []*Lock {
@@ -5148,7 +5656,7 @@ type UpdateLockRequest struct {
 
 func (x *UpdateLockRequest) Reset() {
 	*x = UpdateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5668,7 @@ func (x *UpdateLockRequest) String() string {
 func (*UpdateLockRequest) ProtoMessage() {}
 
 func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5681,7 @@ func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
 func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *UpdateLockRequest) GetId() string {
@@ -5207,7 +5715,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5219,7 +5727,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5232,7 +5740,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -5258,7 +5766,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5270,7 +5778,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5283,7 +5791,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -5305,7 +5813,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5317,7 +5825,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5330,7 +5838,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -5367,7 +5875,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5379,7 +5887,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5392,7 +5900,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -5428,7 +5936,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5440,7 +5948,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5453,7 +5961,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -5500,7 +6008,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +6020,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5525,7 +6033,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -5594,7 +6102,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5606,7 +6114,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5619,7 +6127,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -5652,7 +6160,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5664,7 +6172,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5677,7 +6185,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -5723,7 +6231,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5735,7 +6243,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +6256,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -5799,7 +6307,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +6319,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +6332,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -5963,7 +6471,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5975,7 +6483,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5988,7 +6496,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -6034,7 +6542,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6046,7 +6554,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6059,7 +6567,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -6108,7 +6616,7 @@ type ReplicaRetention struct {
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6120,7 +6628,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6133,7 +6641,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -6198,7 +6706,7 @@ type GetShareHistoryRequest struct {
 
 func (x *GetShareHistoryRequest) Reset() {
 	*x = GetShareHistoryRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6210,7 +6718,7 @@ func (x *GetShareHistoryRequest) String() string {
 func (*GetShareHistoryRequest) ProtoMessage() {}
 
 func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6223,7 +6731,7 @@ func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetShareHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GetShareHistoryRequest) GetId() string {
@@ -6262,7 +6770,7 @@ type ShareHistory struct {
 
 func (x *ShareHistory) Reset() {
 	*x = ShareHistory{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6274,7 +6782,7 @@ func (x *ShareHistory) String() string {
 func (*ShareHistory) ProtoMessage() {}
 
 func (x *ShareHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6287,7 +6795,7 @@ func (x *ShareHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareHistory.ProtoReflect.Descriptor instead.
 func (*ShareHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ShareHistory) GetShareId() string {
@@ -6334,7 +6842,7 @@ type HistorySource struct {
 
 func (x *HistorySource) Reset() {
 	*x = HistorySource{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6346,7 +6854,7 @@ func (x *HistorySource) String() string {
 func (*HistorySource) ProtoMessage() {}
 
 func (x *HistorySource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6359,7 +6867,7 @@ func (x *HistorySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySource.ProtoReflect.Descriptor instead.
 func (*HistorySource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *HistorySource) GetReplicaId() string {
@@ -6410,7 +6918,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6422,7 +6930,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6435,7 +6943,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -6477,7 +6985,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6489,7 +6997,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6502,7 +7010,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -6530,7 +7038,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6542,7 +7050,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6555,7 +7063,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -6583,7 +7091,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6595,7 +7103,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6608,7 +7116,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -6635,7 +7143,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6647,7 +7155,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6660,7 +7168,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -6682,7 +7190,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6694,7 +7202,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6707,7 +7215,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -6737,7 +7245,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6749,7 +7257,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6762,7 +7270,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -6798,7 +7306,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6810,7 +7318,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6823,7 +7331,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -7180,7 +7688,41 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x15RecoverReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"N\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xbf\x01\n" +
+	"\x14RecoverSharesRequest\x12\x1b\n" +
+	"\tfrom_host\x18\x01 \x01(\tR\bfromHost\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\x12\x17\n" +
+	"\ato_host\x18\x03 \x01(\tR\x06toHost\x12\x16\n" +
+	"\x06beside\x18\x04 \x01(\bR\x06beside\x12\x12\n" +
+	"\x04into\x18\x05 \x01(\tR\x04into\x12\x16\n" +
+	"\x06newest\x18\x06 \x01(\bR\x06newest\x12\x17\n" +
+	"\adry_run\x18\a \x01(\bR\x06dryRun\"\x85\x01\n" +
+	"\bRecovery\x12/\n" +
+	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
+	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
+	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xa7\x03\n" +
+	"\x0eRecoveredShare\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
+	"\x04kind\x18\x03 \x01(\x0e2\x15.tarn.v1.RecoveryKindR\x04kind\x12\x18\n" +
+	"\adataset\x18\x04 \x01(\tR\adataset\x12\x12\n" +
+	"\x04path\x18\x05 \x01(\tR\x04path\x12\x14\n" +
+	"\x05group\x18\x06 \x01(\bR\x05group\x12\x1a\n" +
+	"\bdatasets\x18\a \x01(\x05R\bdatasets\x12\x16\n" +
+	"\x06states\x18\b \x01(\x05R\x06states\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\t \x01(\x03R\tusedBytes\x122\n" +
+	"\x06moment\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x12#\n" +
+	"\rnewer_members\x18\v \x03(\tR\fnewerMembers\x12\x19\n" +
+	"\bgiven_up\x18\f \x03(\tR\agivenUp\x12\x1a\n" +
+	"\bobstacle\x18\r \x01(\tR\bobstacle\x12\x14\n" +
+	"\x05waits\x18\x0e \x01(\bR\x05waits\"\x9e\x01\n" +
+	"\bLeftCopy\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
+	"\x06reason\x18\x03 \x01(\x0e2\x13.tarn.v1.LeftReasonR\x06reason\x127\n" +
+	"\tnewest_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnewestAt\"N\n" +
 	"\x15SetReplicaKeepRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x11\n" +
@@ -7474,7 +8016,21 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0eCONDITION_BUSY\x10\x03\x12\x15\n" +
 	"\x11CONDITION_UNKNOWN\x10\x04\x12\x15\n" +
 	"\x11CONDITION_WARNING\x10\x05\x12\x16\n" +
-	"\x12CONDITION_CRITICAL\x10\x062\xcc\x06\n" +
+	"\x12CONDITION_CRITICAL\x10\x06*\x8e\x01\n" +
+	"\fRecoveryKind\x12\x1d\n" +
+	"\x19RECOVERY_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12RECOVERY_KIND_LOST\x10\x01\x12\x17\n" +
+	"\x13RECOVERY_KIND_FOUND\x10\x02\x12\x15\n" +
+	"\x11RECOVERY_KIND_NEW\x10\x03\x12\x17\n" +
+	"\x13RECOVERY_KIND_BEGUN\x10\x04*\xa8\x01\n" +
+	"\n" +
+	"LeftReason\x12\x1b\n" +
+	"\x17LEFT_REASON_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15LEFT_REASON_DIVERGENT\x10\x01\x12\x16\n" +
+	"\x12LEFT_REASON_FORMER\x10\x02\x12\x15\n" +
+	"\x11LEFT_REASON_OLDER\x10\x03\x12\x1a\n" +
+	"\x16LEFT_REASON_UNLABELLED\x10\x04\x12\x17\n" +
+	"\x13LEFT_REASON_NO_COPY\x10\x052\xcc\x06\n" +
 	"\x10ShareTypeService\x12F\n" +
 	"\x0fCreateShareType\x12\x1f.tarn.v1.CreateShareTypeRequest\x1a\x12.tarn.v1.ShareType\x127\n" +
 	"\fGetShareType\x12\x13.tarn.v1.GetRequest\x1a\x12.tarn.v1.ShareType\x12Q\n" +
@@ -7510,7 +8066,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xef\x0f\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xb2\x10\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -7531,7 +8087,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x14UnsetReplicaMetadata\x12\x1d.tarn.v1.UnsetMetadataRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
 	"\x0eSetReplicaKeep\x12\x1e.tarn.v1.SetReplicaKeepRequest\x1a\x10.tarn.v1.Replica\x12H\n" +
 	"\x11SetReplicaOffsite\x12!.tarn.v1.SetReplicaOffsiteRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
-	"\x0eRecoverReplica\x12\x1e.tarn.v1.RecoverReplicaRequest\x1a\x10.tarn.v1.Replica\x12W\n" +
+	"\x0eRecoverReplica\x12\x1e.tarn.v1.RecoverReplicaRequest\x1a\x10.tarn.v1.Replica\x12A\n" +
+	"\rRecoverShares\x12\x1d.tarn.v1.RecoverSharesRequest\x1a\x11.tarn.v1.Recovery\x12W\n" +
 	"\x1aListReplicaExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12`\n" +
 	"\x13ListDivergentCopies\x12#.tarn.v1.ListDivergentCopiesRequest\x1a$.tarn.v1.ListDivergentCopiesResponse\x12N\n" +
 	"\x10GetDivergentCopy\x12 .tarn.v1.GetDivergentCopyRequest\x1a\x18.tarn.v1.DivergentDetail\x12P\n" +
@@ -7592,438 +8149,452 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_shares_proto_rawDescData
 }
 
-var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
+var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
-	(*Empty)(nil),                         // 2: tarn.v1.Empty
-	(*GetRequest)(nil),                    // 3: tarn.v1.GetRequest
-	(*CreateShareTypeRequest)(nil),        // 4: tarn.v1.CreateShareTypeRequest
-	(*ListShareTypesRequest)(nil),         // 5: tarn.v1.ListShareTypesRequest
-	(*ListShareTypesResponse)(nil),        // 6: tarn.v1.ListShareTypesResponse
-	(*UpdateShareTypeRequest)(nil),        // 7: tarn.v1.UpdateShareTypeRequest
-	(*SetExtraSpecsRequest)(nil),          // 8: tarn.v1.SetExtraSpecsRequest
-	(*UnsetExtraSpecsRequest)(nil),        // 9: tarn.v1.UnsetExtraSpecsRequest
-	(*ProjectAccessRequest)(nil),          // 10: tarn.v1.ProjectAccessRequest
-	(*CreateShareRequest)(nil),            // 11: tarn.v1.CreateShareRequest
-	(*ManageShareRequest)(nil),            // 12: tarn.v1.ManageShareRequest
-	(*ManageSharePreviewRequest)(nil),     // 13: tarn.v1.ManageSharePreviewRequest
-	(*ManageReplicaPreviewRequest)(nil),   // 14: tarn.v1.ManageReplicaPreviewRequest
-	(*ManagePreview)(nil),                 // 15: tarn.v1.ManagePreview
-	(*ReplicateDatasetRequest)(nil),       // 16: tarn.v1.ReplicateDatasetRequest
-	(*ReplicateDatasetResponse)(nil),      // 17: tarn.v1.ReplicateDatasetResponse
-	(*ReplicatePlan)(nil),                 // 18: tarn.v1.ReplicatePlan
-	(*UnmanageShareRequest)(nil),          // 19: tarn.v1.UnmanageShareRequest
-	(*ListSharesRequest)(nil),             // 20: tarn.v1.ListSharesRequest
-	(*ListSharesResponse)(nil),            // 21: tarn.v1.ListSharesResponse
-	(*ConditionCount)(nil),                // 22: tarn.v1.ConditionCount
-	(*UpdateShareRequest)(nil),            // 23: tarn.v1.UpdateShareRequest
-	(*SetShareSpecsRequest)(nil),          // 24: tarn.v1.SetShareSpecsRequest
-	(*SetShareSpecsResponse)(nil),         // 25: tarn.v1.SetShareSpecsResponse
-	(*ShareSpecsChange)(nil),              // 26: tarn.v1.ShareSpecsChange
-	(*SpecChange)(nil),                    // 27: tarn.v1.SpecChange
-	(*UnmetPromise)(nil),                  // 28: tarn.v1.UnmetPromise
-	(*ApplyShareTypePreviewRequest)(nil),  // 29: tarn.v1.ApplyShareTypePreviewRequest
-	(*ApplyShareTypePreviewResponse)(nil), // 30: tarn.v1.ApplyShareTypePreviewResponse
-	(*DeleteShareRequest)(nil),            // 31: tarn.v1.DeleteShareRequest
-	(*SoftDeleteShareRequest)(nil),        // 32: tarn.v1.SoftDeleteShareRequest
-	(*RevertShareRequest)(nil),            // 33: tarn.v1.RevertShareRequest
-	(*ResizeShareRequest)(nil),            // 34: tarn.v1.ResizeShareRequest
-	(*AcknowledgeLossRequest)(nil),        // 35: tarn.v1.AcknowledgeLossRequest
-	(*SetMetadataRequest)(nil),            // 36: tarn.v1.SetMetadataRequest
-	(*UnsetMetadataRequest)(nil),          // 37: tarn.v1.UnsetMetadataRequest
-	(*ResetStatusRequest)(nil),            // 38: tarn.v1.ResetStatusRequest
-	(*ResetReplicaStateRequest)(nil),      // 39: tarn.v1.ResetReplicaStateRequest
-	(*ListExportLocationsResponse)(nil),   // 40: tarn.v1.ListExportLocationsResponse
-	(*CreateReplicaRequest)(nil),          // 41: tarn.v1.CreateReplicaRequest
-	(*SetReplicaOffsiteRequest)(nil),      // 42: tarn.v1.SetReplicaOffsiteRequest
-	(*RecoverReplicaRequest)(nil),         // 43: tarn.v1.RecoverReplicaRequest
-	(*SetReplicaKeepRequest)(nil),         // 44: tarn.v1.SetReplicaKeepRequest
-	(*ListReplicasRequest)(nil),           // 45: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 46: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 47: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 48: tarn.v1.PromoteReplicaResponse
-	(*PromotionPreview)(nil),              // 49: tarn.v1.PromotionPreview
-	(*GetPromotionRequest)(nil),           // 50: tarn.v1.GetPromotionRequest
-	(*ListPromotionsRequest)(nil),         // 51: tarn.v1.ListPromotionsRequest
-	(*ListPromotionsResponse)(nil),        // 52: tarn.v1.ListPromotionsResponse
-	(*CancelPromotionRequest)(nil),        // 53: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 54: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 55: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 56: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 57: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 58: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 59: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 60: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 61: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 62: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 63: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 64: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 65: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 66: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 67: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 68: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 69: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 70: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 71: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 72: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 73: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 74: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 75: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 76: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 77: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 78: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 79: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 80: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 81: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 82: tarn.v1.ReplicaRetention
-	(*GetShareHistoryRequest)(nil),        // 83: tarn.v1.GetShareHistoryRequest
-	(*ShareHistory)(nil),                  // 84: tarn.v1.ShareHistory
-	(*HistorySource)(nil),                 // 85: tarn.v1.HistorySource
-	(*ListDivergentCopiesRequest)(nil),    // 86: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 87: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 88: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 89: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 90: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 91: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 92: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 93: tarn.v1.PurgeDivergentCopyRequest
-	nil,                                   // 94: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 95: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 96: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 97: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 98: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 99: tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	nil,                                   // 100: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 101: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 102: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 103: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 104: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 105: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 106: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 107: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 108: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 109: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 110: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 111: tarn.v1.Tree
-	(*durationpb.Duration)(nil),           // 112: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 113: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 114: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 115: tarn.v1.Share
-	(*AccessRule)(nil),                    // 116: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 117: tarn.v1.Replica
-	(Status)(0),                           // 118: tarn.v1.Status
-	(*FieldViolation)(nil),                // 119: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 120: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 121: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 122: tarn.v1.Offsite
-	(*Consent)(nil),                       // 123: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 124: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 125: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 126: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 127: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 128: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 129: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 130: tarn.v1.LockAction
-	(*Lock)(nil),                          // 131: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 132: tarn.v1.UserMessage
-	(*Host)(nil),                          // 133: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 134: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 135: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 136: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 137: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 138: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 139: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 140: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 141: tarn.v1.DivergentDetail
+	(RecoveryKind)(0),                     // 2: tarn.v1.RecoveryKind
+	(LeftReason)(0),                       // 3: tarn.v1.LeftReason
+	(*Empty)(nil),                         // 4: tarn.v1.Empty
+	(*GetRequest)(nil),                    // 5: tarn.v1.GetRequest
+	(*CreateShareTypeRequest)(nil),        // 6: tarn.v1.CreateShareTypeRequest
+	(*ListShareTypesRequest)(nil),         // 7: tarn.v1.ListShareTypesRequest
+	(*ListShareTypesResponse)(nil),        // 8: tarn.v1.ListShareTypesResponse
+	(*UpdateShareTypeRequest)(nil),        // 9: tarn.v1.UpdateShareTypeRequest
+	(*SetExtraSpecsRequest)(nil),          // 10: tarn.v1.SetExtraSpecsRequest
+	(*UnsetExtraSpecsRequest)(nil),        // 11: tarn.v1.UnsetExtraSpecsRequest
+	(*ProjectAccessRequest)(nil),          // 12: tarn.v1.ProjectAccessRequest
+	(*CreateShareRequest)(nil),            // 13: tarn.v1.CreateShareRequest
+	(*ManageShareRequest)(nil),            // 14: tarn.v1.ManageShareRequest
+	(*ManageSharePreviewRequest)(nil),     // 15: tarn.v1.ManageSharePreviewRequest
+	(*ManageReplicaPreviewRequest)(nil),   // 16: tarn.v1.ManageReplicaPreviewRequest
+	(*ManagePreview)(nil),                 // 17: tarn.v1.ManagePreview
+	(*ReplicateDatasetRequest)(nil),       // 18: tarn.v1.ReplicateDatasetRequest
+	(*ReplicateDatasetResponse)(nil),      // 19: tarn.v1.ReplicateDatasetResponse
+	(*ReplicatePlan)(nil),                 // 20: tarn.v1.ReplicatePlan
+	(*UnmanageShareRequest)(nil),          // 21: tarn.v1.UnmanageShareRequest
+	(*ListSharesRequest)(nil),             // 22: tarn.v1.ListSharesRequest
+	(*ListSharesResponse)(nil),            // 23: tarn.v1.ListSharesResponse
+	(*ConditionCount)(nil),                // 24: tarn.v1.ConditionCount
+	(*UpdateShareRequest)(nil),            // 25: tarn.v1.UpdateShareRequest
+	(*SetShareSpecsRequest)(nil),          // 26: tarn.v1.SetShareSpecsRequest
+	(*SetShareSpecsResponse)(nil),         // 27: tarn.v1.SetShareSpecsResponse
+	(*ShareSpecsChange)(nil),              // 28: tarn.v1.ShareSpecsChange
+	(*SpecChange)(nil),                    // 29: tarn.v1.SpecChange
+	(*UnmetPromise)(nil),                  // 30: tarn.v1.UnmetPromise
+	(*ApplyShareTypePreviewRequest)(nil),  // 31: tarn.v1.ApplyShareTypePreviewRequest
+	(*ApplyShareTypePreviewResponse)(nil), // 32: tarn.v1.ApplyShareTypePreviewResponse
+	(*DeleteShareRequest)(nil),            // 33: tarn.v1.DeleteShareRequest
+	(*SoftDeleteShareRequest)(nil),        // 34: tarn.v1.SoftDeleteShareRequest
+	(*RevertShareRequest)(nil),            // 35: tarn.v1.RevertShareRequest
+	(*ResizeShareRequest)(nil),            // 36: tarn.v1.ResizeShareRequest
+	(*AcknowledgeLossRequest)(nil),        // 37: tarn.v1.AcknowledgeLossRequest
+	(*SetMetadataRequest)(nil),            // 38: tarn.v1.SetMetadataRequest
+	(*UnsetMetadataRequest)(nil),          // 39: tarn.v1.UnsetMetadataRequest
+	(*ResetStatusRequest)(nil),            // 40: tarn.v1.ResetStatusRequest
+	(*ResetReplicaStateRequest)(nil),      // 41: tarn.v1.ResetReplicaStateRequest
+	(*ListExportLocationsResponse)(nil),   // 42: tarn.v1.ListExportLocationsResponse
+	(*CreateReplicaRequest)(nil),          // 43: tarn.v1.CreateReplicaRequest
+	(*SetReplicaOffsiteRequest)(nil),      // 44: tarn.v1.SetReplicaOffsiteRequest
+	(*RecoverReplicaRequest)(nil),         // 45: tarn.v1.RecoverReplicaRequest
+	(*RecoverSharesRequest)(nil),          // 46: tarn.v1.RecoverSharesRequest
+	(*Recovery)(nil),                      // 47: tarn.v1.Recovery
+	(*RecoveredShare)(nil),                // 48: tarn.v1.RecoveredShare
+	(*LeftCopy)(nil),                      // 49: tarn.v1.LeftCopy
+	(*SetReplicaKeepRequest)(nil),         // 50: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 51: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 52: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 53: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 54: tarn.v1.PromoteReplicaResponse
+	(*PromotionPreview)(nil),              // 55: tarn.v1.PromotionPreview
+	(*GetPromotionRequest)(nil),           // 56: tarn.v1.GetPromotionRequest
+	(*ListPromotionsRequest)(nil),         // 57: tarn.v1.ListPromotionsRequest
+	(*ListPromotionsResponse)(nil),        // 58: tarn.v1.ListPromotionsResponse
+	(*CancelPromotionRequest)(nil),        // 59: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 60: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 61: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 62: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 63: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 64: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 65: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 66: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 67: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 68: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 69: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 70: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 71: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 72: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 73: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 74: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 75: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 76: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 77: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 78: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 79: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 80: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 81: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 82: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 83: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 84: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 85: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 86: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 87: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 88: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 89: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 90: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 91: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 92: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 93: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 94: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 95: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 96: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 97: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 98: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 99: tarn.v1.PurgeDivergentCopyRequest
+	nil,                                   // 100: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 101: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 102: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 103: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 104: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 105: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 106: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 107: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 108: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 109: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 110: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 111: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 112: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 113: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 114: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 115: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 116: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 117: tarn.v1.Tree
+	(*durationpb.Duration)(nil),           // 118: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 119: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 120: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 121: tarn.v1.Share
+	(*AccessRule)(nil),                    // 122: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 123: tarn.v1.Replica
+	(Status)(0),                           // 124: tarn.v1.Status
+	(*FieldViolation)(nil),                // 125: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 126: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 127: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 128: tarn.v1.Offsite
+	(*Consent)(nil),                       // 129: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 130: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 131: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 132: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 133: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 134: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 135: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 136: tarn.v1.LockAction
+	(*Lock)(nil),                          // 137: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 138: tarn.v1.UserMessage
+	(*Host)(nil),                          // 139: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 140: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 141: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 142: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 143: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 144: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 145: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 146: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 147: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	94,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	100, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	109, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	95,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	96,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	97,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	110, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	98,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	111, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	99,  // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	12,  // 11: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	112, // 12: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	100, // 13: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	112, // 14: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	113, // 15: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	114, // 16: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	113, // 17: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	112, // 18: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	16,  // 19: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	18,  // 20: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	115, // 21: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	116, // 22: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	117, // 23: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	15,  // 24: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	115, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	101, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	102, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	103, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	116, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	104, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	117, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	105, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	14,  // 11: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
+	118, // 12: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	106, // 13: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	118, // 14: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	119, // 15: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	120, // 16: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	119, // 17: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	118, // 18: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	18,  // 19: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	20,  // 20: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	121, // 21: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	122, // 22: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	123, // 23: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	17,  // 24: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	0,   // 25: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	118, // 26: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	101, // 27: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	115, // 28: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	22,  // 29: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	124, // 26: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	107, // 27: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	121, // 28: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	24,  // 29: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
 	1,   // 30: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	102, // 31: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	115, // 32: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	26,  // 33: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	27,  // 34: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	119, // 35: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	28,  // 36: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	108, // 31: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	121, // 32: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	28,  // 33: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	29,  // 34: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	125, // 35: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	30,  // 36: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
 	0,   // 37: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	26,  // 38: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	110, // 39: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	103, // 40: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	118, // 41: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	120, // 42: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	121, // 43: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	104, // 44: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	122, // 45: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	122, // 46: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	0,   // 47: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	120, // 48: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	118, // 49: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	117, // 50: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	123, // 51: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	112, // 52: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	117, // 53: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	124, // 54: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	123, // 55: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 56: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 57: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	125, // 58: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	105, // 59: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	110, // 60: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	106, // 61: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 62: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	118, // 63: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	126, // 64: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	127, // 65: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 66: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	128, // 67: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	129, // 68: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	107, // 69: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	130, // 70: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	130, // 71: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 72: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	131, // 73: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	130, // 74: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 75: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	116, // 76: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	129, // 77: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	127, // 78: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	108, // 79: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 80: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	132, // 81: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	112, // 82: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	79,  // 83: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	110, // 84: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	115, // 85: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	117, // 86: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	126, // 87: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	132, // 88: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	133, // 89: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	112, // 90: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	82,  // 91: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	112, // 92: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	120, // 93: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	134, // 94: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	110, // 95: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	112, // 96: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	135, // 97: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	85,  // 98: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	136, // 99: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 100: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	137, // 101: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 102: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	138, // 103: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	112, // 104: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	139, // 105: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	4,   // 106: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	3,   // 107: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	5,   // 108: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	7,   // 109: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	3,   // 110: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	8,   // 111: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	9,   // 112: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	10,  // 113: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	10,  // 114: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	29,  // 115: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	29,  // 116: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	11,  // 117: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	3,   // 118: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	20,  // 119: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	23,  // 120: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	24,  // 121: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	31,  // 122: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	32,  // 123: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	3,   // 124: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	33,  // 125: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	34,  // 126: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	34,  // 127: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	36,  // 128: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	37,  // 129: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	12,  // 130: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	13,  // 131: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	16,  // 132: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	19,  // 133: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	38,  // 134: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	35,  // 135: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	3,   // 136: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	80,  // 137: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	83,  // 138: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	41,  // 139: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	3,   // 140: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	45,  // 141: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	47,  // 142: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	3,   // 143: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	50,  // 144: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	51,  // 145: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	53,  // 146: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	3,   // 147: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	38,  // 148: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	39,  // 149: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	54,  // 150: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	14,  // 151: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	55,  // 152: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	36,  // 153: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	37,  // 154: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	44,  // 155: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	42,  // 156: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	43,  // 157: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	3,   // 158: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	86,  // 159: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	92,  // 160: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	93,  // 161: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	88,  // 162: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	90,  // 163: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	90,  // 164: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	91,  // 165: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	56,  // 166: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	3,   // 167: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	59,  // 168: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	61,  // 169: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	62,  // 170: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	57,  // 171: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	58,  // 172: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	38,  // 173: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	3,   // 174: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	63,  // 175: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	65,  // 176: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	3,   // 177: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	70,  // 178: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	72,  // 179: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	3,   // 180: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	66,  // 181: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	3,   // 182: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	67,  // 183: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	69,  // 184: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	3,   // 185: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	73,  // 186: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	140, // 187: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	73,  // 188: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	3,   // 189: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	75,  // 190: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	3,   // 191: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	77,  // 192: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	109, // 193: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	109, // 194: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	6,   // 195: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	109, // 196: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	2,   // 197: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	109, // 198: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	109, // 199: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	109, // 200: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	109, // 201: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	30,  // 202: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	30,  // 203: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	115, // 204: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	115, // 205: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	21,  // 206: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	115, // 207: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	25,  // 208: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	2,   // 209: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	115, // 210: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	115, // 211: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	115, // 212: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	115, // 213: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	115, // 214: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	115, // 215: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	115, // 216: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	115, // 217: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	15,  // 218: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	17,  // 219: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	115, // 220: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	115, // 221: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	115, // 222: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	40,  // 223: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	81,  // 224: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	84,  // 225: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	117, // 226: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	117, // 227: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	46,  // 228: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	48,  // 229: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	49,  // 230: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	125, // 231: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	52,  // 232: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	117, // 233: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	117, // 234: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	117, // 235: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	117, // 236: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	2,   // 237: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	15,  // 238: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	117, // 239: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	117, // 240: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	117, // 241: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	117, // 242: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	117, // 243: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	117, // 244: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	40,  // 245: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	87,  // 246: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	141, // 247: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	137, // 248: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	89,  // 249: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	117, // 250: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	115, // 251: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	138, // 252: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	126, // 253: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	126, // 254: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	60,  // 255: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	126, // 256: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	2,   // 257: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	126, // 258: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	126, // 259: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	126, // 260: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	128, // 261: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	64,  // 262: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	116, // 263: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	116, // 264: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	71,  // 265: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	116, // 266: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	2,   // 267: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	131, // 268: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	131, // 269: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	68,  // 270: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	131, // 271: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	2,   // 272: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	74,  // 273: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	74,  // 274: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	2,   // 275: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	132, // 276: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	76,  // 277: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	2,   // 278: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	78,  // 279: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	193, // [193:280] is the sub-list for method output_type
-	106, // [106:193] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	28,  // 38: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	116, // 39: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	109, // 40: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	124, // 41: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	126, // 42: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	127, // 43: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	110, // 44: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	128, // 45: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	128, // 46: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	48,  // 47: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	49,  // 48: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 49: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	116, // 50: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	3,   // 51: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	116, // 52: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 53: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	126, // 54: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	124, // 55: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	123, // 56: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	129, // 57: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	118, // 58: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	123, // 59: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	130, // 60: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	129, // 61: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 62: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 63: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	131, // 64: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	111, // 65: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	116, // 66: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	112, // 67: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 68: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	124, // 69: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	132, // 70: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	133, // 71: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 72: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	134, // 73: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	135, // 74: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	113, // 75: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	136, // 76: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	136, // 77: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 78: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	137, // 79: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	136, // 80: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 81: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	122, // 82: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	135, // 83: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	133, // 84: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	114, // 85: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 86: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 87: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	118, // 88: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	85,  // 89: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	116, // 90: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	121, // 91: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	123, // 92: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	132, // 93: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	138, // 94: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	139, // 95: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	118, // 96: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 97: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	118, // 98: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	126, // 99: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	140, // 100: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	116, // 101: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	118, // 102: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	141, // 103: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	91,  // 104: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	142, // 105: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 106: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	143, // 107: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 108: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	144, // 109: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	118, // 110: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	145, // 111: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	6,   // 112: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	5,   // 113: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	7,   // 114: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	9,   // 115: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	5,   // 116: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	10,  // 117: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	11,  // 118: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	12,  // 119: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	12,  // 120: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	31,  // 121: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	31,  // 122: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	13,  // 123: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	5,   // 124: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	22,  // 125: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	25,  // 126: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	26,  // 127: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	33,  // 128: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	34,  // 129: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	5,   // 130: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	35,  // 131: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	36,  // 132: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	36,  // 133: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 134: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 135: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	14,  // 136: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	15,  // 137: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	18,  // 138: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	21,  // 139: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	40,  // 140: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	37,  // 141: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	5,   // 142: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	86,  // 143: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	89,  // 144: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	43,  // 145: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	5,   // 146: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	51,  // 147: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	53,  // 148: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	5,   // 149: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	56,  // 150: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	57,  // 151: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	59,  // 152: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	5,   // 153: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	40,  // 154: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	41,  // 155: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	60,  // 156: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	16,  // 157: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	61,  // 158: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	38,  // 159: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 160: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	50,  // 161: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	44,  // 162: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	45,  // 163: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	46,  // 164: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	5,   // 165: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	92,  // 166: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	98,  // 167: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	99,  // 168: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	94,  // 169: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	96,  // 170: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	96,  // 171: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	97,  // 172: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	62,  // 173: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	5,   // 174: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	65,  // 175: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	67,  // 176: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	68,  // 177: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	63,  // 178: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	64,  // 179: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	40,  // 180: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	5,   // 181: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	69,  // 182: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	71,  // 183: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	5,   // 184: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	76,  // 185: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	78,  // 186: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	5,   // 187: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	72,  // 188: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	5,   // 189: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	73,  // 190: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	75,  // 191: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	5,   // 192: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	79,  // 193: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	146, // 194: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	79,  // 195: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	5,   // 196: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	81,  // 197: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	5,   // 198: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	83,  // 199: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	115, // 200: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	115, // 201: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	8,   // 202: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	115, // 203: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	4,   // 204: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	115, // 205: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	115, // 206: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	115, // 207: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	115, // 208: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	32,  // 209: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	32,  // 210: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	121, // 211: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	121, // 212: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	23,  // 213: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	121, // 214: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	27,  // 215: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	4,   // 216: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	121, // 217: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	121, // 218: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	121, // 219: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	121, // 220: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	121, // 221: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	121, // 222: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	121, // 223: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	121, // 224: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	17,  // 225: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	19,  // 226: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	121, // 227: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	121, // 228: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	121, // 229: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	42,  // 230: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	87,  // 231: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	90,  // 232: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	123, // 233: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	123, // 234: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	52,  // 235: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	54,  // 236: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	55,  // 237: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	131, // 238: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	58,  // 239: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	123, // 240: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	123, // 241: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	123, // 242: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	123, // 243: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	4,   // 244: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	17,  // 245: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	123, // 246: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	123, // 247: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	123, // 248: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	123, // 249: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	123, // 250: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	123, // 251: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	47,  // 252: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	42,  // 253: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	93,  // 254: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	147, // 255: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	143, // 256: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	95,  // 257: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	123, // 258: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	121, // 259: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	144, // 260: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	132, // 261: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	132, // 262: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	66,  // 263: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	132, // 264: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	4,   // 265: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	132, // 266: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	132, // 267: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	132, // 268: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	134, // 269: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	70,  // 270: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	122, // 271: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	122, // 272: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	77,  // 273: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	122, // 274: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	4,   // 275: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	137, // 276: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	137, // 277: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	74,  // 278: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	137, // 279: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	4,   // 280: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	80,  // 281: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	80,  // 282: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	4,   // 283: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	138, // 284: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	82,  // 285: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	4,   // 286: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	84,  // 287: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	200, // [200:288] is the sub-list for method output_type
+	112, // [112:200] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -8035,23 +8606,23 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[21].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[59].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[67].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[77].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[63].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[71].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[81].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[78].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[82].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   107,
+			NumEnums:      4,
+			NumMessages:   111,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

@@ -3179,6 +3179,8 @@ type Fencing struct {
 	IsolationChanges uint64 `protobuf:"varint,241,opt,name=isolation_changes,json=isolationChanges,proto3" json:"isolation_changes,omitempty"`
 	// The off-site replica from which the owner is being filled. Meanwhile the share takes no writes.
 	RecoveringFrom string `protobuf:"bytes,340,opt,name=recovering_from,json=recoveringFrom,proto3" json:"recovering_from,omitempty"`
+	// Set during a recovery that brings every state of the copy back, as all do from command version 10 on.
+	RecoveryGoal *RecoveryGoal `protobuf:"bytes,410,opt,name=recovery_goal,json=recoveryGoal,proto3" json:"recovery_goal,omitempty"`
 	// The value of fsid_epoch before the last revert, which gets it back if it is cancelled.
 	FormerFsidEpoch uint64 `protobuf:"varint,360,opt,name=former_fsid_epoch,json=formerFsidEpoch,proto3" json:"former_fsid_epoch,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -3416,6 +3418,13 @@ func (x *Fencing) GetRecoveringFrom() string {
 		return x.RecoveringFrom
 	}
 	return ""
+}
+
+func (x *Fencing) GetRecoveryGoal() *RecoveryGoal {
+	if x != nil {
+		return x.RecoveryGoal
+	}
+	return nil
 }
 
 func (x *Fencing) GetFormerFsidEpoch() uint64 {
@@ -4698,7 +4707,9 @@ type FormerKeep struct {
 	// The end of its grace period.
 	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
 	// Replica.keeps_earlier was set, and counts until then.
-	KeptEarlier   bool `protobuf:"varint,3,opt,name=kept_earlier,json=keptEarlier,proto3" json:"kept_earlier,omitempty"`
+	KeptEarlier bool `protobuf:"varint,3,opt,name=kept_earlier,json=keptEarlier,proto3" json:"kept_earlier,omitempty"`
+	// It is no former policy, but protects the states that a recovery has brought back.
+	Recovered     bool `protobuf:"varint,410,opt,name=recovered,proto3" json:"recovered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4750,6 +4761,13 @@ func (x *FormerKeep) GetUntil() *timestamppb.Timestamp {
 func (x *FormerKeep) GetKeptEarlier() bool {
 	if x != nil {
 		return x.KeptEarlier
+	}
+	return false
+}
+
+func (x *FormerKeep) GetRecovered() bool {
+	if x != nil {
+		return x.Recovered
 	}
 	return false
 }
@@ -9897,7 +9915,14 @@ type Offsite struct {
 	SyncedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
 	// Output only. The replica is a local copy: it is on a second pool of a host that has another replica of the share.
 	// It has no hold time, and an operator can promote it.
-	Local         bool `protobuf:"varint,360,opt,name=local,proto3" json:"local,omitempty"`
+	Local bool `protobuf:"varint,360,opt,name=local,proto3" json:"local,omitempty"`
+	// Output only. The GUID of the replica's pool. Another pool of the same name is not filled in its place.
+	PoolGuid string `protobuf:"bytes,410,opt,name=pool_guid,json=poolGuid,proto3" json:"pool_guid,omitempty"`
+	// Output only. Deleted snapshots that the replica may still have.
+	DeletedSnapshots []*DeletedSnapshot `protobuf:"bytes,411,rep,name=deleted_snapshots,json=deletedSnapshots,proto3" json:"deleted_snapshots,omitempty"`
+	// Output only. The replica has no dataset of its own. During a recovery it stands for the dataset with this GUID,
+	// which is a copy of another share.
+	LentGuid      uint64 `protobuf:"fixed64,412,opt,name=lent_guid,json=lentGuid,proto3" json:"lent_guid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9967,6 +9992,256 @@ func (x *Offsite) GetLocal() bool {
 	return false
 }
 
+func (x *Offsite) GetPoolGuid() string {
+	if x != nil {
+		return x.PoolGuid
+	}
+	return ""
+}
+
+func (x *Offsite) GetDeletedSnapshots() []*DeletedSnapshot {
+	if x != nil {
+		return x.DeletedSnapshots
+	}
+	return nil
+}
+
+func (x *Offsite) GetLentGuid() uint64 {
+	if x != nil {
+		return x.LentGuid
+	}
+	return 0
+}
+
+// DeletedSnapshot is a user's snapshot that a replica has yet to remove.
+type DeletedSnapshot struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// If set, the snapshot gets this name back, and is not destroyed.
+	FormerName    string `protobuf:"bytes,2,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeletedSnapshot) Reset() {
+	*x = DeletedSnapshot{}
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeletedSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeletedSnapshot) ProtoMessage() {}
+
+func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
+func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *DeletedSnapshot) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DeletedSnapshot) GetFormerName() string {
+	if x != nil {
+		return x.FormerName
+	}
+	return ""
+}
+
+// RecoveryGoal is the state from which a recovered share goes on.
+type RecoveryGoal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 for the newest state.
+	Guid          uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
+	TakenAt       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveryGoal) Reset() {
+	*x = RecoveryGoal{}
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveryGoal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveryGoal) ProtoMessage() {}
+
+func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
+func (*RecoveryGoal) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *RecoveryGoal) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
+func (x *RecoveryGoal) GetTakenAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.TakenAt
+	}
+	return nil
+}
+
+// CopyLabel describes a share to its off-site host, so that a recovery needs no backup that knows the share.
+type CopyLabel struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in Share.
+	Name       string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	GroupId    string `protobuf:"bytes,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	MemberName string `protobuf:"bytes,3,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
+	Tree       *Tree  `protobuf:"bytes,4,opt,name=tree,proto3" json:"tree,omitempty"`
+	InPlace    bool   `protobuf:"varint,5,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	Path       string `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
+	SizeGib    int64  `protobuf:"varint,7,opt,name=size_gib,json=sizeGib,proto3" json:"size_gib,omitempty"`
+	// The active replica's dataset or container, without the name of its pool.
+	Dataset string `protobuf:"bytes,8,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// The active replica's own retention policy.
+	Keep string `protobuf:"bytes,9,opt,name=keep,proto3" json:"keep,omitempty"`
+	// The extra specs that concern the data, and none that concern clients.
+	ExtraSpecs    map[string]string `protobuf:"bytes,10,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyLabel) Reset() {
+	*x = CopyLabel{}
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyLabel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyLabel) ProtoMessage() {}
+
+func (x *CopyLabel) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
+func (*CopyLabel) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *CopyLabel) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CopyLabel) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
+}
+
+func (x *CopyLabel) GetMemberName() string {
+	if x != nil {
+		return x.MemberName
+	}
+	return ""
+}
+
+func (x *CopyLabel) GetTree() *Tree {
+	if x != nil {
+		return x.Tree
+	}
+	return nil
+}
+
+func (x *CopyLabel) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
+	}
+	return false
+}
+
+func (x *CopyLabel) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *CopyLabel) GetSizeGib() int64 {
+	if x != nil {
+		return x.SizeGib
+	}
+	return 0
+}
+
+func (x *CopyLabel) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *CopyLabel) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *CopyLabel) GetExtraSpecs() map[string]string {
+	if x != nil {
+		return x.ExtraSpecs
+	}
+	return nil
+}
+
 // HeldOrder is an order of the cluster that would destroy data on an off-site host, and waits for its hold time.
 type HeldOrder struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -9986,7 +10261,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9998,7 +10273,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10011,7 +10286,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -10210,7 +10485,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.tarn.v1.ServingStateR\x05state\x12+\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x15.tarn.v1.ServingCauseR\x05cause\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xf9\t\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xb6\n" +
+	"\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x15.tarn.v1.FencingPhaseR\x05phase\x12(\n" +
@@ -10246,7 +10522,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05right\x18( \x01(\v2\x13.tarn.v1.WriteRightR\x05right\x128\n" +
 	"\fon_isolation\x18\xf0\x01 \x01(\x0e2\x14.tarn.v1.OnIsolationR\vonIsolation\x12,\n" +
 	"\x11isolation_changes\x18\xf1\x01 \x01(\x04R\x10isolationChanges\x12(\n" +
-	"\x0frecovering_from\x18\xd4\x02 \x01(\tR\x0erecoveringFrom\x12+\n" +
+	"\x0frecovering_from\x18\xd4\x02 \x01(\tR\x0erecoveringFrom\x12;\n" +
+	"\rrecovery_goal\x18\x9a\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\frecoveryGoal\x12+\n" +
 	"\x11former_fsid_epoch\x18\xe8\x02 \x01(\x04R\x0fformerFsidEpoch\"\xfa\x02\n" +
 	"\x0eUnknownReplica\x12\x1d\n" +
 	"\n" +
@@ -10385,12 +10662,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rkeeps_earlier\x18\xdf\x02 \x01(\bR\fkeepsEarlier\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"u\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
 	"\n" +
 	"FormerKeep\x12\x12\n" +
 	"\x04keep\x18\x01 \x01(\tR\x04keep\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12!\n" +
-	"\fkept_earlier\x18\x03 \x01(\bR\vkeptEarlier\"\xbe\x01\n" +
+	"\fkept_earlier\x18\x03 \x01(\bR\vkeptEarlier\x12\x1d\n" +
+	"\trecovered\x18\x9a\x03 \x01(\bR\trecovered\"\xbe\x01\n" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
@@ -10954,14 +11232,41 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
-	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xbb\x01\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xbf\x02\n" +
 	"\aOffsite\x12+\n" +
 	"\x03rpo\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03rpo\x12\x14\n" +
 	"\x05hours\x18\x02 \x01(\tR\x05hours\x12\x1d\n" +
 	"\n" +
 	"rate_limit\x18\x03 \x01(\x03R\trateLimit\x127\n" +
 	"\tsynced_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAt\x12\x15\n" +
-	"\x05local\x18\xe8\x02 \x01(\bR\x05local\"\xee\x01\n" +
+	"\x05local\x18\xe8\x02 \x01(\bR\x05local\x12\x1c\n" +
+	"\tpool_guid\x18\x9a\x03 \x01(\tR\bpoolGuid\x12F\n" +
+	"\x11deleted_snapshots\x18\x9b\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x10deletedSnapshots\x12\x1c\n" +
+	"\tlent_guid\x18\x9c\x03 \x01(\x06R\blentGuid\"B\n" +
+	"\x0fDeletedSnapshot\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
+	"\vformer_name\x18\x02 \x01(\tR\n" +
+	"formerName\"Y\n" +
+	"\fRecoveryGoal\x12\x12\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\x125\n" +
+	"\btaken_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\xfa\x02\n" +
+	"\tCopyLabel\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\bgroup_id\x18\x02 \x01(\tR\agroupId\x12\x1f\n" +
+	"\vmember_name\x18\x03 \x01(\tR\n" +
+	"memberName\x12!\n" +
+	"\x04tree\x18\x04 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12\x19\n" +
+	"\bin_place\x18\x05 \x01(\bR\ainPlace\x12\x12\n" +
+	"\x04path\x18\x06 \x01(\tR\x04path\x12\x19\n" +
+	"\bsize_gib\x18\a \x01(\x03R\asizeGib\x12\x18\n" +
+	"\adataset\x18\b \x01(\tR\adataset\x12\x12\n" +
+	"\x04keep\x18\t \x01(\tR\x04keep\x12C\n" +
+	"\vextra_specs\x18\n" +
+	" \x03(\v2\".tarn.v1.CopyLabel.ExtraSpecsEntryR\n" +
+	"extraSpecs\x1a=\n" +
+	"\x0fExtraSpecsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xee\x01\n" +
 	"\tHeldOrder\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.tarn.v1.HeldOrderKindR\x04kind\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -11217,7 +11522,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -11320,37 +11625,41 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*TreeSurvey)(nil),            // 98: tarn.v1.TreeSurvey
 	(*TreeDataset)(nil),           // 99: tarn.v1.TreeDataset
 	(*Offsite)(nil),               // 100: tarn.v1.Offsite
-	(*HeldOrder)(nil),             // 101: tarn.v1.HeldOrder
-	nil,                           // 102: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 103: tarn.v1.Share.MetadataEntry
-	nil,                           // 104: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 105: tarn.v1.Replica.MetadataEntry
-	nil,                           // 106: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 107: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 108: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 109: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 110: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 111: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 112: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 113: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 114: tarn.v1.TreeSurvey.RenamedEntry
-	(*timestamppb.Timestamp)(nil), // 115: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 116: google.protobuf.Duration
+	(*DeletedSnapshot)(nil),       // 101: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 102: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 103: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 104: tarn.v1.HeldOrder
+	nil,                           // 105: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 106: tarn.v1.Share.MetadataEntry
+	nil,                           // 107: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 108: tarn.v1.Replica.MetadataEntry
+	nil,                           // 109: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 110: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 111: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 112: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 113: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 114: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 115: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 116: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 117: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 118: tarn.v1.CopyLabel.ExtraSpecsEntry
+	(*timestamppb.Timestamp)(nil), // 119: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 120: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	102, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	115, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	115, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	105, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	119, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	119, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	103, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	116, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	115, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	115, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	106, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	120, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	119, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	119, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	38,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	104, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	107, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	46,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	115, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	119, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	65,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -11361,185 +11670,190 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	31,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	93,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	96,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	115, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	119, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	32,  // 24: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 25: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	115, // 26: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	119, // 26: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	35,  // 27: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	49,  // 28: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	115, // 29: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	115, // 30: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	119, // 29: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	119, // 30: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 31: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 32: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 33: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	115, // 34: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	119, // 34: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 35: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 36: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 37: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	44,  // 38: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	45,  // 39: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	115, // 40: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	119, // 40: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	43,  // 41: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	41,  // 42: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	40,  // 43: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	115, // 44: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	119, // 44: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	39,  // 45: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	42,  // 46: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 47: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	115, // 48: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	60,  // 49: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	115, // 50: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	115, // 51: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	115, // 52: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	44,  // 53: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	40,  // 54: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 55: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	115, // 56: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 57: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 58: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 59: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	115, // 60: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	115, // 61: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	116, // 62: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	115, // 63: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	116, // 64: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	47,  // 65: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	115, // 66: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	115, // 67: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	45,  // 68: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	59,  // 69: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 70: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 71: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	115, // 72: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	115, // 73: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	115, // 74: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	105, // 75: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	65,  // 76: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	70,  // 77: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	115, // 78: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	53,  // 79: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	59,  // 80: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	51,  // 81: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	92,  // 82: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	115, // 83: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	50,  // 84: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	100, // 85: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	49,  // 86: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	115, // 87: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 88: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 89: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	115, // 90: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	115, // 91: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	116, // 92: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	52,  // 93: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 94: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	115, // 95: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	53,  // 96: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 97: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	35,  // 98: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	116, // 99: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	116, // 100: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 101: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	115, // 102: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	55,  // 103: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	115, // 104: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	116, // 105: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	116, // 106: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	115, // 107: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 108: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	115, // 109: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	56,  // 110: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	115, // 111: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	57,  // 112: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	115, // 113: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	115, // 114: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	60,  // 115: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 116: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	115, // 117: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	59,  // 118: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	62,  // 119: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	115, // 120: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	115, // 121: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	98,  // 122: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	115, // 123: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	115, // 124: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	115, // 125: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 126: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	106, // 127: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	115, // 128: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	115, // 129: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	115, // 130: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 131: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 132: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 133: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	115, // 134: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	115, // 135: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 136: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	107, // 137: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	115, // 138: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	115, // 139: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 140: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	108, // 141: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	115, // 142: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	75,  // 143: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 144: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 145: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 146: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	115, // 147: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	115, // 148: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	109, // 149: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	60,  // 150: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	115, // 151: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 152: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	115, // 153: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	71,  // 154: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	115, // 155: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	74,  // 156: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	73,  // 157: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	2,   // 158: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	110, // 159: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	115, // 160: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	111, // 161: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	115, // 162: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	115, // 163: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	116, // 164: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	116, // 165: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 166: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	116, // 167: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	45,  // 168: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	85,  // 169: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	112, // 170: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	115, // 171: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	115, // 172: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	115, // 173: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	115, // 174: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 175: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	115, // 176: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	115, // 177: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	115, // 178: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 179: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	94,  // 180: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 181: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	115, // 182: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 183: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	45,  // 184: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 185: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 186: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	115, // 187: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	97,  // 188: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	113, // 189: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	99,  // 190: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	114, // 191: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	97,  // 192: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	116, // 193: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	115, // 194: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	28,  // 195: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	115, // 196: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	197, // [197:197] is the sub-list for method output_type
-	197, // [197:197] is the sub-list for method input_type
-	197, // [197:197] is the sub-list for extension type_name
-	197, // [197:197] is the sub-list for extension extendee
-	0,   // [0:197] is the sub-list for field type_name
+	102, // 48: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	119, // 49: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	60,  // 50: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	119, // 51: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	119, // 52: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	119, // 53: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	44,  // 54: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	40,  // 55: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 56: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	119, // 57: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 58: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 59: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	22,  // 60: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	119, // 61: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	119, // 62: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	120, // 63: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	119, // 64: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	120, // 65: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	47,  // 66: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	119, // 67: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	119, // 68: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	45,  // 69: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	59,  // 70: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 71: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 72: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	119, // 73: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	119, // 74: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	119, // 75: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	108, // 76: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	65,  // 77: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	70,  // 78: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	119, // 79: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	53,  // 80: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	59,  // 81: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	51,  // 82: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	92,  // 83: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	119, // 84: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	50,  // 85: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	100, // 86: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	49,  // 87: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	119, // 88: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 89: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 90: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	119, // 91: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	119, // 92: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	120, // 93: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	52,  // 94: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 95: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	119, // 96: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	53,  // 97: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 98: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	35,  // 99: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	120, // 100: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	120, // 101: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 102: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	119, // 103: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	55,  // 104: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	119, // 105: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	120, // 106: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	120, // 107: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	119, // 108: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 109: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	119, // 110: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	56,  // 111: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	119, // 112: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	57,  // 113: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	119, // 114: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	119, // 115: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	60,  // 116: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 117: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	119, // 118: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	59,  // 119: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	62,  // 120: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	119, // 121: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	119, // 122: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	98,  // 123: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	119, // 124: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	119, // 125: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	119, // 126: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 127: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	109, // 128: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	119, // 129: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	119, // 130: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	119, // 131: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 132: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 133: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 134: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	119, // 135: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	119, // 136: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 137: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	110, // 138: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	119, // 139: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	119, // 140: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 141: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	111, // 142: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	119, // 143: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	75,  // 144: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 145: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 146: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 147: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	119, // 148: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	119, // 149: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	112, // 150: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	60,  // 151: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	119, // 152: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 153: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	119, // 154: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	71,  // 155: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	119, // 156: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	74,  // 157: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	73,  // 158: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	2,   // 159: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	113, // 160: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	119, // 161: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	114, // 162: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	119, // 163: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	119, // 164: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	120, // 165: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	120, // 166: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 167: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	120, // 168: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	45,  // 169: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	85,  // 170: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	115, // 171: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	119, // 172: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	119, // 173: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	119, // 174: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	119, // 175: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 176: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	119, // 177: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	119, // 178: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	119, // 179: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 180: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	94,  // 181: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 182: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	119, // 183: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 184: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	45,  // 185: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 186: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 187: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	119, // 188: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	97,  // 189: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	116, // 190: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	99,  // 191: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	117, // 192: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	97,  // 193: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	120, // 194: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	119, // 195: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	101, // 196: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	119, // 197: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	96,  // 198: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	118, // 199: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 200: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	119, // 201: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	202, // [202:202] is the sub-list for method output_type
+	202, // [202:202] is the sub-list for method input_type
+	202, // [202:202] is the sub-list for extension type_name
+	202, // [202:202] is the sub-list for extension extendee
+	0,   // [0:202] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -11555,7 +11869,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   86,
+			NumMessages:   90,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

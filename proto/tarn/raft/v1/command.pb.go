@@ -4980,9 +4980,11 @@ type ReplicaTransition struct {
 	Dataset string `protobuf:"bytes,20,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	Path    string `protobuf:"bytes,21,opt,name=path,proto3" json:"path,omitempty"`
 	// From command version 9 on: the new Offsite.synced_at.
-	SyncedAt      *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SyncedAt *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
+	// From command version 10 on: the entries of Offsite.deleted_snapshots that the replica has removed.
+	RemovedSnapshotIds []string `protobuf:"bytes,410,rep,name=removed_snapshot_ids,json=removedSnapshotIds,proto3" json:"removed_snapshot_ids,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ReplicaTransition) Reset() {
@@ -5165,6 +5167,13 @@ func (x *ReplicaTransition) GetPath() string {
 func (x *ReplicaTransition) GetSyncedAt() *timestamppb.Timestamp {
 	if x != nil {
 		return x.SyncedAt
+	}
+	return nil
+}
+
+func (x *ReplicaTransition) GetRemovedSnapshotIds() []string {
+	if x != nil {
+		return x.RemovedSnapshotIds
 	}
 	return nil
 }
@@ -7126,8 +7135,10 @@ type MemberCopy struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ShareId         string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	BesideReplicaId string                 `protobuf:"bytes,2,opt,name=beside_replica_id,json=besideReplicaId,proto3" json:"beside_replica_id,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// From command version 10 on: the id of an orphan of the share on that off-site pool, which the copy takes up.
+	ReplicaId     string `protobuf:"bytes,410,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberCopy) Reset() {
@@ -7170,6 +7181,13 @@ func (x *MemberCopy) GetShareId() string {
 func (x *MemberCopy) GetBesideReplicaId() string {
 	if x != nil {
 		return x.BesideReplicaId
+	}
+	return ""
+}
+
+func (x *MemberCopy) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
 	}
 	return ""
 }
@@ -7235,7 +7253,12 @@ type BeginRecovery struct {
 	HostId        string                 `protobuf:"bytes,2,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	Pool          string                 `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
 	// By share: the epoch of the off-site data, which a restored state may not know.
-	Epochs        map[string]uint64 `protobuf:"bytes,4,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Epochs map[string]uint64 `protobuf:"bytes,4,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// From command version 10 on: every state comes back, and the share keeps its own policy. The orders to destroy data
+	// on the copy's host are withdrawn.
+	WholeHistory bool `protobuf:"varint,410,opt,name=whole_history,json=wholeHistory,proto3" json:"whole_history,omitempty"`
+	// With whole_history: the copies that come back, that of the group's share first. Members without one are dropped.
+	Found         []*FoundCopy `protobuf:"bytes,411,rep,name=found,proto3" json:"found,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7298,6 +7321,100 @@ func (x *BeginRecovery) GetEpochs() map[string]uint64 {
 	return nil
 }
 
+func (x *BeginRecovery) GetWholeHistory() bool {
+	if x != nil {
+		return x.WholeHistory
+	}
+	return false
+}
+
+func (x *BeginRecovery) GetFound() []*FoundCopy {
+	if x != nil {
+		return x.Found
+	}
+	return nil
+}
+
+// FoundCopy is a copy as its host has described it. The records that the state lacks are added.
+type FoundCopy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A new share in full. Of a member: id, member_name, path and tarn:encryption.
+	Share *v1.Share `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
+	// The replica that has the copy, with id, host_id, pool, keep and offsite.
+	Source *v1.Replica `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	// The dataset or container, and the policy, of the new active replica.
+	Dataset       string           `protobuf:"bytes,3,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Keep          string           `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	Goal          *v1.RecoveryGoal `protobuf:"bytes,5,opt,name=goal,proto3" json:"goal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FoundCopy) Reset() {
+	*x = FoundCopy{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FoundCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FoundCopy) ProtoMessage() {}
+
+func (x *FoundCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FoundCopy.ProtoReflect.Descriptor instead.
+func (*FoundCopy) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *FoundCopy) GetShare() *v1.Share {
+	if x != nil {
+		return x.Share
+	}
+	return nil
+}
+
+func (x *FoundCopy) GetSource() *v1.Replica {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *FoundCopy) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *FoundCopy) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *FoundCopy) GetGoal() *v1.RecoveryGoal {
+	if x != nil {
+		return x.Goal
+	}
+	return nil
+}
+
 // EndRecovery lets the new owner of a share or group serve. From command version 9 on.
 type EndRecovery struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -7311,7 +7428,7 @@ type EndRecovery struct {
 
 func (x *EndRecovery) Reset() {
 	*x = EndRecovery{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7323,7 +7440,7 @@ func (x *EndRecovery) String() string {
 func (*EndRecovery) ProtoMessage() {}
 
 func (x *EndRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7336,7 +7453,7 @@ func (x *EndRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecovery.ProtoReflect.Descriptor instead.
 func (*EndRecovery) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{83}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *EndRecovery) GetShareId() string {
@@ -7744,7 +7861,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06shares\x18\x04 \x03(\v2\x1d.tarn.raft.v1.ShareTransitionR\x06shares\x120\n" +
 	"\bmessages\x18\x05 \x03(\v2\x14.tarn.v1.UserMessageR\bmessages\x125\n" +
 	"\x06purges\x18\x14 \x03(\v2\x1d.tarn.raft.v1.PurgeTransitionR\x06purges\x12<\n" +
-	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xc0\b\n" +
+	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xf3\b\n" +
 	"\x11ReplicaTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12'\n" +
@@ -7770,7 +7887,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10end_manual_state\x18\x13 \x01(\bR\x0eendManualState\x12\x18\n" +
 	"\adataset\x18\x14 \x01(\tR\adataset\x12\x12\n" +
 	"\x04path\x18\x15 \x01(\tR\x04path\x127\n" +
-	"\tsynced_at\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAtB\x1a\n" +
+	"\tsynced_at\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAt\x121\n" +
+	"\x14removed_snapshot_ids\x18\x9a\x03 \x03(\tR\x12removedSnapshotIdsB\x1a\n" +
 	"\x18_applied_access_revisionB\x13\n" +
 	"\x11_applied_size_gibB\f\n" +
 	"\n" +
@@ -7930,22 +8048,32 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
 	"\x13WantedDatasetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
 	"\n" +
 	"MemberCopy\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12*\n" +
-	"\x11beside_replica_id\x18\x02 \x01(\tR\x0fbesideReplicaId\"O\n" +
+	"\x11beside_replica_id\x18\x02 \x01(\tR\x0fbesideReplicaId\x12\x1e\n" +
+	"\n" +
+	"replica_id\x18\x9a\x03 \x01(\tR\treplicaId\"O\n" +
 	"\x11SetReplicaOffsite\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
-	"\aoffsite\x18\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"\xe0\x01\n" +
+	"\aoffsite\x18\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"\xb6\x02\n" +
 	"\rBeginRecovery\x12&\n" +
 	"\x0ffrom_replica_id\x18\x01 \x01(\tR\rfromReplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x12\n" +
 	"\x04pool\x18\x03 \x01(\tR\x04pool\x12?\n" +
-	"\x06epochs\x18\x04 \x03(\v2'.tarn.raft.v1.BeginRecovery.EpochsEntryR\x06epochs\x1a9\n" +
+	"\x06epochs\x18\x04 \x03(\v2'.tarn.raft.v1.BeginRecovery.EpochsEntryR\x06epochs\x12$\n" +
+	"\rwhole_history\x18\x9a\x03 \x01(\bR\fwholeHistory\x12.\n" +
+	"\x05found\x18\x9b\x03 \x03(\v2\x17.tarn.raft.v1.FoundCopyR\x05found\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb4\x01\n" +
+	"\tFoundCopy\x12$\n" +
+	"\x05share\x18\x01 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x12(\n" +
+	"\x06source\x18\x02 \x01(\v2\x10.tarn.v1.ReplicaR\x06source\x12\x18\n" +
+	"\adataset\x18\x03 \x01(\tR\adataset\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\tR\x04keep\x12)\n" +
+	"\x04goal\x18\x05 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x04goal\"\xb4\x01\n" +
 	"\vEndRecovery\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12:\n" +
@@ -7980,7 +8108,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -8066,63 +8194,65 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*MemberCopy)(nil),            // 81: tarn.raft.v1.MemberCopy
 	(*SetReplicaOffsite)(nil),     // 82: tarn.raft.v1.SetReplicaOffsite
 	(*BeginRecovery)(nil),         // 83: tarn.raft.v1.BeginRecovery
-	(*EndRecovery)(nil),           // 84: tarn.raft.v1.EndRecovery
-	nil,                           // 85: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 86: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 87: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 88: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 89: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 90: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 91: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 92: tarn.raft.v1.EndRecovery.HeadsEntry
-	(*timestamppb.Timestamp)(nil), // 93: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 94: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 95: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 96: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 97: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 98: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 99: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 100: tarn.v1.Share
-	(*v1.Replica)(nil),            // 101: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 102: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 103: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 104: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 105: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 106: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 107: tarn.v1.User
-	(*v1.Lock)(nil),               // 108: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 109: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 110: tarn.v1.QuotaExceeded
-	(*v1.ShareOrigin)(nil),        // 111: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 112: google.protobuf.Duration
-	(v1.Status)(0),                // 113: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 114: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 115: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 116: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 117: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 118: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 119: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 120: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 121: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 122: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 123: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 124: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 125: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 126: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 127: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 128: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 129: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 130: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 131: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 132: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 133: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 134: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 135: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 136: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 137: tarn.v1.Offsite
+	(*FoundCopy)(nil),             // 84: tarn.raft.v1.FoundCopy
+	(*EndRecovery)(nil),           // 85: tarn.raft.v1.EndRecovery
+	nil,                           // 86: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 87: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 88: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 89: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 90: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 91: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 92: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 93: tarn.raft.v1.EndRecovery.HeadsEntry
+	(*timestamppb.Timestamp)(nil), // 94: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 95: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 96: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 97: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 98: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 99: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 100: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 101: tarn.v1.Share
+	(*v1.Replica)(nil),            // 102: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 103: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 104: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 105: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 106: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 107: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 108: tarn.v1.User
+	(*v1.Lock)(nil),               // 109: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 110: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 111: tarn.v1.QuotaExceeded
+	(*v1.ShareOrigin)(nil),        // 112: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 113: google.protobuf.Duration
+	(v1.Status)(0),                // 114: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 115: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 116: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 117: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 118: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 119: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 120: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 121: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 122: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 123: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 124: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 125: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 126: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 127: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 128: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 129: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 130: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 131: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 132: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 133: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 134: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 135: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 136: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 137: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 138: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 139: tarn.v1.RecoveryGoal
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	93,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	94,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8182,148 +8312,152 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	94,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	95,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	95,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	96,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	79,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	79,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	96,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	97,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	98,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	97,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	98,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	99,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
 	80,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
 	82,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
 	83,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
-	84,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
+	85,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
 	21,  // 72: tarn.raft.v1.Command.end_host_shares:type_name -> tarn.raft.v1.EndHostShares
-	93,  // 73: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	94,  // 73: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
 	4,   // 74: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	99,  // 75: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	100, // 76: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	101, // 77: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	102, // 78: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	103, // 79: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	104, // 80: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	105, // 81: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	106, // 82: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	107, // 83: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	108, // 84: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	109, // 85: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	94,  // 86: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	95,  // 87: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	110, // 88: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	99,  // 89: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	100, // 90: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	101, // 91: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	111, // 92: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
-	85,  // 93: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	100, // 94: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	112, // 95: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	93,  // 96: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	100, // 75: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	101, // 76: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	102, // 77: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	103, // 78: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	104, // 79: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	105, // 80: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	106, // 81: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	107, // 82: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	108, // 83: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	109, // 84: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	110, // 85: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	95,  // 86: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	96,  // 87: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	111, // 88: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	100, // 89: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	101, // 90: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	102, // 91: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	112, // 92: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	86,  // 93: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	101, // 94: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	113, // 95: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	94,  // 96: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
 	14,  // 97: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	113, // 98: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	101, // 99: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	86,  // 100: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	101, // 101: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	87,  // 102: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	114, // 103: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	115, // 104: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	112, // 105: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	112, // 106: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	113, // 107: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	116, // 108: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	112, // 109: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	102, // 110: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	88,  // 111: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	117, // 112: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	113, // 113: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	103, // 114: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	108, // 115: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	118, // 116: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	117, // 117: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	108, // 118: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	119, // 119: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	104, // 120: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	105, // 121: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	120, // 122: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	121, // 123: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	106, // 124: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	93,  // 125: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	93,  // 126: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	107, // 127: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	107, // 128: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	114, // 98: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	102, // 99: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	87,  // 100: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	102, // 101: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	88,  // 102: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	115, // 103: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	116, // 104: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	113, // 105: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	113, // 106: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	114, // 107: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	117, // 108: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	113, // 109: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	103, // 110: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	89,  // 111: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	118, // 112: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	114, // 113: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	104, // 114: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	109, // 115: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	119, // 116: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	118, // 117: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	109, // 118: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	120, // 119: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	105, // 120: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	106, // 121: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	121, // 122: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	122, // 123: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	107, // 124: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	94,  // 125: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	94,  // 126: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	108, // 127: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	108, // 128: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
 	48,  // 129: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
 	56,  // 130: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
 	57,  // 131: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
 	58,  // 132: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
 	61,  // 133: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	122, // 134: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	123, // 134: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
 	59,  // 135: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
 	60,  // 136: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	113, // 137: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	116, // 138: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	123, // 139: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	124, // 140: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	93,  // 141: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	125, // 142: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	126, // 143: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	93,  // 144: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	93,  // 145: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	113, // 146: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	93,  // 147: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	127, // 148: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	127, // 149: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	113, // 150: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	114, // 137: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	117, // 138: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	124, // 139: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	125, // 140: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	94,  // 141: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	126, // 142: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	127, // 143: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	94,  // 144: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	94,  // 145: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	114, // 146: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	94,  // 147: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	128, // 148: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	128, // 149: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	114, // 150: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
 	63,  // 151: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
 	78,  // 152: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
 	62,  // 153: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
 	0,   // 154: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	128, // 155: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	93,  // 156: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	93,  // 157: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	129, // 158: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	130, // 159: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	122, // 160: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	129, // 155: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	94,  // 156: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	94,  // 157: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	130, // 158: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	131, // 159: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	123, // 160: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
 	68,  // 161: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	112, // 162: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	93,  // 163: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	112, // 164: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	99,  // 165: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	100, // 166: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	101, // 167: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	102, // 168: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	131, // 169: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	103, // 170: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	104, // 171: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	122, // 172: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	105, // 173: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	113, // 162: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	94,  // 163: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	113, // 164: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	100, // 165: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	101, // 166: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	102, // 167: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	103, // 168: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	132, // 169: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	104, // 170: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	105, // 171: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	123, // 172: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	106, // 173: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
 	48,  // 174: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	132, // 175: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	133, // 175: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
 	50,  // 176: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
 	3,   // 177: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
 	76,  // 178: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	106, // 179: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	108, // 180: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	96,  // 181: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	98,  // 182: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	94,  // 183: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	95,  // 184: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	132, // 185: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	133, // 186: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	106, // 187: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	134, // 188: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	135, // 189: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	89,  // 190: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	107, // 179: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	109, // 180: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	97,  // 181: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	99,  // 182: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	95,  // 183: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	96,  // 184: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	133, // 185: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	134, // 186: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	107, // 187: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	135, // 188: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	136, // 189: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	90,  // 190: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
 	81,  // 191: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	90,  // 192: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	136, // 193: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	137, // 194: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	91,  // 195: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	92,  // 196: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	197, // [197:197] is the sub-list for method output_type
-	197, // [197:197] is the sub-list for method input_type
-	197, // [197:197] is the sub-list for extension type_name
-	197, // [197:197] is the sub-list for extension extendee
-	0,   // [0:197] is the sub-list for field type_name
+	91,  // 192: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	137, // 193: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	138, // 194: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	92,  // 195: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	84,  // 196: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	101, // 197: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	102, // 198: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	139, // 199: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	93,  // 200: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	201, // [201:201] is the sub-list for method output_type
+	201, // [201:201] is the sub-list for method input_type
+	201, // [201:201] is the sub-list for extension type_name
+	201, // [201:201] is the sub-list for extension extendee
+	0,   // [0:201] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -8451,7 +8585,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   92,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

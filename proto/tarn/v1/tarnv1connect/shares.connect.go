@@ -201,6 +201,9 @@ const (
 	// ReplicaServiceRecoverReplicaProcedure is the fully-qualified name of the ReplicaService's
 	// RecoverReplica RPC.
 	ReplicaServiceRecoverReplicaProcedure = "/tarn.v1.ReplicaService/RecoverReplica"
+	// ReplicaServiceRecoverSharesProcedure is the fully-qualified name of the ReplicaService's
+	// RecoverShares RPC.
+	ReplicaServiceRecoverSharesProcedure = "/tarn.v1.ReplicaService/RecoverShares"
 	// ReplicaServiceListReplicaExportLocationsProcedure is the fully-qualified name of the
 	// ReplicaService's ListReplicaExportLocations RPC.
 	ReplicaServiceListReplicaExportLocationsProcedure = "/tarn.v1.ReplicaService/ListReplicaExportLocations"
@@ -1489,6 +1492,9 @@ type ReplicaServiceClient interface {
 	// new active replica, which is available when it has been filled. The lost replicas leave the state. The caller
 	// vouches that their hosts are off, unless those report that the datasets are missing.
 	RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error)
+	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
+	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
+	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
@@ -1634,6 +1640,12 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(replicaServiceMethods.ByName("RecoverReplica")),
 			connect.WithClientOptions(opts...),
 		),
+		recoverShares: connect.NewClient[v1.RecoverSharesRequest, v1.Recovery](
+			httpClient,
+			baseURL+ReplicaServiceRecoverSharesProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("RecoverShares")),
+			connect.WithClientOptions(opts...),
+		),
 		listReplicaExportLocations: connect.NewClient[v1.GetRequest, v1.ListExportLocationsResponse](
 			httpClient,
 			baseURL+ReplicaServiceListReplicaExportLocationsProcedure,
@@ -1706,6 +1718,7 @@ type replicaServiceClient struct {
 	setReplicaKeep             *connect.Client[v1.SetReplicaKeepRequest, v1.Replica]
 	setReplicaOffsite          *connect.Client[v1.SetReplicaOffsiteRequest, v1.Replica]
 	recoverReplica             *connect.Client[v1.RecoverReplicaRequest, v1.Replica]
+	recoverShares              *connect.Client[v1.RecoverSharesRequest, v1.Recovery]
 	listReplicaExportLocations *connect.Client[v1.GetRequest, v1.ListExportLocationsResponse]
 	listDivergentCopies        *connect.Client[v1.ListDivergentCopiesRequest, v1.ListDivergentCopiesResponse]
 	getDivergentCopy           *connect.Client[v1.GetDivergentCopyRequest, v1.DivergentDetail]
@@ -1887,6 +1900,15 @@ func (c *replicaServiceClient) RecoverReplica(ctx context.Context, req *v1.Recov
 	return nil, err
 }
 
+// RecoverShares calls tarn.v1.ReplicaService.RecoverShares.
+func (c *replicaServiceClient) RecoverShares(ctx context.Context, req *v1.RecoverSharesRequest) (*v1.Recovery, error) {
+	response, err := c.recoverShares.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ListReplicaExportLocations calls tarn.v1.ReplicaService.ListReplicaExportLocations.
 func (c *replicaServiceClient) ListReplicaExportLocations(ctx context.Context, req *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {
 	response, err := c.listReplicaExportLocations.CallUnary(ctx, connect.NewRequest(req))
@@ -2003,6 +2025,9 @@ type ReplicaServiceHandler interface {
 	// new active replica, which is available when it has been filled. The lost replicas leave the state. The caller
 	// vouches that their hosts are off, unless those report that the datasets are missing.
 	RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error)
+	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
+	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
+	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
@@ -2144,6 +2169,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		connect.WithSchema(replicaServiceMethods.ByName("RecoverReplica")),
 		connect.WithHandlerOptions(opts...),
 	)
+	replicaServiceRecoverSharesHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceRecoverSharesProcedure,
+		svc.RecoverShares,
+		connect.WithSchema(replicaServiceMethods.ByName("RecoverShares")),
+		connect.WithHandlerOptions(opts...),
+	)
 	replicaServiceListReplicaExportLocationsHandler := connect.NewUnaryHandlerSimple(
 		ReplicaServiceListReplicaExportLocationsProcedure,
 		svc.ListReplicaExportLocations,
@@ -2232,6 +2263,8 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceSetReplicaOffsiteHandler.ServeHTTP(w, r)
 		case ReplicaServiceRecoverReplicaProcedure:
 			replicaServiceRecoverReplicaHandler.ServeHTTP(w, r)
+		case ReplicaServiceRecoverSharesProcedure:
+			replicaServiceRecoverSharesHandler.ServeHTTP(w, r)
 		case ReplicaServiceListReplicaExportLocationsProcedure:
 			replicaServiceListReplicaExportLocationsHandler.ServeHTTP(w, r)
 		case ReplicaServiceListDivergentCopiesProcedure:
@@ -2331,6 +2364,10 @@ func (UnimplementedReplicaServiceHandler) SetReplicaOffsite(context.Context, *v1
 
 func (UnimplementedReplicaServiceHandler) RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.RecoverReplica is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.RecoverShares is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {

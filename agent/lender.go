@@ -1,0 +1,139 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/agent/properties"
+	"tarn/agent/replicate"
+	"tarn/agent/stream"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// lendEvery is the interval at which a lender looks for new states of its dataset.
+const lendEvery = 5 * time.Second
+
+// lender is the driver of a replica that stands for the copy of another share (Offsite.lent_guid). It lets the new
+// owner of a recovery pull from that dataset, and changes nothing in it.
+type lender struct {
+	storage replicate.Engine
+	board   *stream.Board
+	publish func(*tarnv1.ReplicaReport)
+	wake    signal
+
+	mu       sync.Mutex
+	assigned *tarnv1.Assignment
+	dataset  zfs.Dataset // zero until it is found
+	report   *tarnv1.ReplicaReport
+}
+
+// Worker implements driver.
+func (l *lender) Worker() *replicate.Worker { return nil }
+
+// Assign implements driver.
+func (l *lender) Assign(a *tarnv1.Assignment) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.assigned = a
+	l.wake.send()
+}
+
+// Report implements driver.
+func (l *lender) Report() *tarnv1.ReplicaReport {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return proto.CloneOf(l.report)
+}
+
+func (l *lender) current() (*tarnv1.Assignment, zfs.Dataset) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.assigned, l.dataset
+}
+
+// Run implements driver.
+func (l *lender) Run(ctx context.Context) error {
+	a, _ := l.current()
+	defer l.board.Withdraw(a.GetReplicaId())
+	for {
+		l.look(ctx)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-l.wake:
+		case <-time.After(lendEvery):
+		}
+	}
+}
+
+// look announces and reports the dataset's newest snapshot.
+func (l *lender) look(ctx context.Context) {
+	a, d := l.current()
+	d, head, err := l.find(ctx, a, d.Name)
+	r := &tarnv1.ReplicaReport{
+		ReplicaId: a.GetReplicaId(), ShareId: a.GetShareId(), ObservedRole: a.GetRole(), ObservedEpoch: a.GetEpoch(), Ready: err == nil, HeadGuid: uint64(head.GUID), DirtyBytes: -1,
+	}
+	if err != nil {
+		r.Error = &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, Message: err.Error(), Retrying: true}
+	} else {
+		var hosts []string
+		for _, p := range a.GetPeers() {
+			hosts = append(hosts, p.GetHostId())
+		}
+		r.HeadCreatedAt = timestamppb.New(head.Creation)
+		l.board.Publish(stream.Head{Share: a.GetShareId(), Replica: a.GetReplicaId(), Epoch: a.GetEpoch(), GUID: head.GUID, Created: head.Creation, Frozen: true, Peers: hosts})
+	}
+	l.mu.Lock()
+	same := proto.Equal(r, l.report)
+	l.dataset, l.report = d, r
+	l.mu.Unlock()
+	if !same {
+		l.publish(proto.CloneOf(r))
+	}
+}
+
+// find returns the lent dataset, which was last known as name, and its newest snapshot. It accepts only one of tarn's.
+func (l *lender) find(ctx context.Context, a *tarnv1.Assignment, name string) (zfs.Dataset, zfs.Version, error) {
+	guid := zfs.GUID(a.GetOffsite().GetLentGuid())
+	list, err := l.storage.Datasets(ctx, cmp.Or(name, a.GetPool()))
+	i := slices.IndexFunc(list, func(d zfs.Dataset) bool { share, _ := replicate.Owner(d); return d.GUID == guid && share != "" })
+	if i < 0 {
+		return zfs.Dataset{}, zfs.Version{}, cmp.Or(err, fmt.Errorf("pool %s no longer has the copy with the GUID %s", a.GetPool(), guid))
+	}
+	versions, err := l.storage.Versions(ctx, list[i].Name)
+	return list[i], zfs.History(versions).Newest(), err
+}
+
+// grant returns the permission of a host to pull every snapshot of the dataset.
+func (l *lender) grant(peerHostID string) (stream.Grant, error) {
+	a, d := l.current()
+	i := slices.IndexFunc(a.GetPeers(), func(p *tarnv1.Peer) bool { return p.GetHostId() == peerHostID })
+	if i < 0 || d.Name == "" {
+		return stream.Grant{}, fmt.Errorf("host %s recovers nothing from replica %s yet: %w", peerHostID, a.GetReplicaId(), stream.ErrDenied)
+	}
+	g := stream.Grant{Dataset: d.Name, Epoch: a.GetEpoch(), Raw: d.Encrypted, Flags: replicate.FlagsOf(d), Replicas: []string{a.GetPeers()[i].GetReplicaId()}}
+	g.Past = func(_ string, _ []zfs.GUID, versions zfs.History) map[zfs.GUID]bool {
+		all := map[zfs.GUID]bool{}
+		for _, v := range versions {
+			all[v.GUID] = true
+		}
+		return all
+	}
+	g.Properties = func(ctx context.Context) (stream.Properties, error) {
+		all, err := l.storage.AllProperties(ctx, d.Name, false)
+		if err != nil {
+			return stream.Properties{}, err
+		}
+		values, _ := properties.Of(all[d.Name])
+		return l.board.SetProperties(a.GetReplicaId(), values), nil
+	}
+	return g, nil
+}

@@ -1,0 +1,126 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/agent/naming"
+	"tarn/agent/replicate"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// Copy is a dataset with states of a share.
+type Copy struct {
+	zfs.Dataset
+	ShareID, ShareName string
+	// Divergent means that it has states from before a revert or a failover, which the share has left behind.
+	Divergent bool
+	// Backup is the file of the newest backup that knows the replica, or "".
+	Backup string
+	// States are the snapshots, oldest first.
+	States zfs.History
+	// Label describes the share, and may be nil. Left is Entry.Left.
+	Label *tarnv1.CopyLabel
+	Left  time.Time
+	// Moment is the newest time of which all copies of its group on its pool have the state, or zero.
+	Moment time.Time
+
+	entry *Entry
+}
+
+// Pool returns the name of the copy's pool.
+func (c Copy) Pool() string {
+	pool, _, _ := strings.Cut(c.Name, "/")
+	return pool
+}
+
+// Group returns the id of the group that the copy's share belongs to, or "".
+func (c Copy) Group() string { return cmp.Or(c.Label.GetGroupId(), replicate.TreeOf(c.Dataset)) }
+
+// StateAt returns the newest state at or before a time, or the zero value.
+func (c Copy) StateAt(at time.Time) (state zfs.Version) {
+	for _, v := range c.States {
+		if !v.Creation.After(at) && !v.Creation.Before(state.Creation) {
+			state = v
+		}
+	}
+	return state
+}
+
+// Copies returns the copies on all pools by their shares' names, and the base datasets of the pools that are away.
+func (l Local) Copies(ctx context.Context) (all []Copy, away []string, err error) {
+	for _, root := range l.Roots {
+		list, err := l.Engine.Datasets(ctx, root)
+		if errors.Is(err, zfs.ErrNotExist) || errors.Is(err, zfs.ErrPoolUnavailable) {
+			away = append(away, root)
+			continue
+		}
+		versions, unlisted := l.Engine.VersionsBelow(ctx, root)
+		if err = cmp.Or(err, unlisted); err != nil {
+			return nil, nil, err
+		}
+		var here []Copy
+		for _, d := range list {
+			if c := l.describe(d, versions[d.Name]); c.ShareID != "" && len(c.States) > 0 {
+				here = append(here, c)
+			}
+		}
+		all = append(all, withMoments(here)...)
+	}
+	slices.SortStableFunc(all, func(a, b Copy) int { return cmp.Compare(a.ShareName, b.ShareName) })
+	return all, away, nil
+}
+
+func (l Local) describe(d zfs.Dataset, versions zfs.History) Copy {
+	share, replica := replicate.Owner(d)
+	e := cmp.Or(l.Replicas[replica], &Entry{})
+	c := Copy{Dataset: d, ShareID: share, ShareName: cmp.Or(e.ShareName, share), Divergent: replicate.CopyOf(d) != nil, States: versions.Snapshots(), Label: e.label(), Left: e.Left, entry: e}
+	if _, below, _ := strings.Cut(cmp.Or(d.Local(naming.MarkFormer), d.Name), "/"); e.ShareName == "" && d.Local(naming.MarkPlace) != "" {
+		c.ShareName = below
+	}
+	if e.Backup != "" {
+		c.Backup = BackupPath(l.Dir, e.Backup)
+	}
+	return c
+}
+
+// withMoments sets Moment in the copies of one pool. The member that has completed a moment has its mark.
+func withMoments(all []Copy) []Copy {
+	moments := map[string]int64{}
+	for _, c := range all {
+		if at, err := strconv.ParseInt(c.Local(naming.MarkMoment), 10, 64); err == nil && !c.Divergent {
+			moments[c.Group()] = max(moments[c.Group()], at)
+		}
+	}
+	for i, c := range all {
+		if at, ok := moments[c.Group()]; ok && c.Group() != "" && !c.Divergent {
+			all[i].Moment = time.Unix(at, 0)
+		}
+	}
+	return all
+}
+
+// Message returns the copy as the cluster is told of it. hold is the hold time.
+func (c Copy) Message(hold time.Duration) *tarnv1.StoredCopy {
+	marks := replicate.UnknownOf(c.Dataset)
+	m := &tarnv1.StoredCopy{
+		Dataset: c.Name, Guid: uint64(c.GUID), ShareId: c.ShareID, ReplicaId: marks.GetReplicaId(), Epoch: marks.GetEpoch(), Encrypted: c.Encrypted,
+		Divergent: c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: c.Used, States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
+		Keep: c.entry.policy(),
+	}
+	if !c.Left.IsZero() {
+		m.LeftAt, m.Former = timestamppb.New(c.Left), time.Since(c.Left) > hold
+	}
+	if state := c.StateAt(c.Moment); state.GUID != 0 && state.GUID != c.States.Newest().GUID {
+		m.Moment, m.AtMoment = timestamppb.New(c.Moment), &tarnv1.RecoveryGoal{Guid: uint64(state.GUID), TakenAt: timestamppb.New(state.Creation)}
+	}
+	return m
+}

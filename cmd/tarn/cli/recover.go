@@ -1,0 +1,286 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/command"
+	"tarn/cmd/tarn/install"
+	"tarn/controlplane/client"
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// recoverFlags are the flags of both commands that bring shares back.
+type recoverFlags struct {
+	command.YesFlag
+	To      string        `help:"Host for the shares, as HOST or HOST#POOL. Defaults to this machine." placeholder:"HOST"`
+	Newest  bool          `help:"Let each member of a group go on from its newest state, instead of from the newest moment that all have."`
+	DryRun  bool          `help:"Print the plan, and change nothing."`
+	Timeout time.Duration `help:"How long to wait for the data." default:"720h"`
+}
+
+type recoverCmd struct {
+	Name string `arg:"" help:"Name or id of a share, a group or a member, or the dataset of a copy."`
+	From string `required:"" help:"Host that has the copy, as HOST or HOST#POOL." placeholder:"HOST"`
+	Into string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, if the former owner is alive or silent." placeholder:"DATASET"`
+	recoverFlags
+}
+
+// Run brings one share back, beside its owner if that is not known to be lost.
+func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
+	return c.recover(ctx, a, &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true})
+}
+
+type offsiteRecover struct {
+	From   string   `arg:"" help:"The off-site host, as HOST or HOST#POOL."`
+	Shares []string `arg:"" optional:"" help:"Names or ids of shares, groups and former members. Defaults to all that are lost."`
+	recoverFlags
+}
+
+// Run brings the lost shares back.
+func (c *offsiteRecover) Run(ctx context.Context, a *app, _ *client.Client) error {
+	return c.recover(ctx, a, &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: c.Shares})
+}
+
+// recover prints the plan of a request, starts it, and waits until all is served. Repeating it goes on waiting.
+func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverSharesRequest) error {
+	own, _ := agent.LoadConfig(install.AgentFile) // it has no name unless this machine is a storage host
+	if req.ToHost, req.Newest = cmp.Or(c.To, own.Name), c.Newest; req.GetToHost() == "" {
+		return usage("this machine is no storage host").next("name one with --to")
+	}
+	plan, err := a.planRecovery(ctx, req)
+	if err != nil {
+		return err
+	}
+	printRecovery(a.stderr, req, plan)
+	if c.DryRun && len(plan.GetShares()) > 0 {
+		printLeft(a.stderr, req, plan)
+		return nil
+	}
+	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() == "" }) {
+		if plan, err = c.begin(ctx, a, own.Defaults(), req, plan); err != nil {
+			return err
+		}
+	}
+	heirs, err := a.awaitRecovery(ctx, c.Timeout, plan)
+	if err != nil {
+		return err
+	}
+	if printLeft(a.stderr, req, plan); len(heirs) > 0 {
+		err = replicaView.printList(a, a.stdout, heirs)
+	}
+	return cmp.Or(err, incomplete(req, plan))
+}
+
+// restorePatience is how long hosts may take to report after a restore.
+const restorePatience = 2 * time.Minute
+
+// planRecovery returns the plan once all hosts have reported, or after restorePatience.
+func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest) (plan *tarnv1.Recovery, err error) {
+	req.DryRun = true
+	begun := time.Now()
+	err = a.await(ctx, waitFlags{Timeout: 3 * restorePatience}, "the plan", func(ctx context.Context) (progress, error) {
+		plan, err = a.api.Replicas.RecoverShares(ctx, req)
+		i, patient := slices.IndexFunc(plan.GetShares(), (*tarnv1.RecoveredShare).GetWaits), time.Since(begun) < restorePatience
+		switch code := connect.CodeOf(err); {
+		case code == connect.CodeUnimplemented:
+			return progress{}, fail(exitRefused, "a control-plane node is too old for this command").next("upgrade tarn on all of them")
+		case code == connect.CodeFailedPrecondition && patient:
+			return progress{text: command.ErrorText(err), fraction: -1}, nil
+		case code == connect.CodeFailedPrecondition:
+			return progress{}, fail(exitUnavailable, "%w", err).next("nothing was changed; repeat the command when that is mended")
+		case code == connect.CodeAlreadyExists:
+			return progress{}, fail(command.ExitCode(err), "%w", err).next("`tarn recover NAME --from %s` brings its copy back as a new share", req.GetFromHost())
+		case i >= 0 && patient:
+			return progress{text: plan.GetShares()[i].GetObstacle(), fraction: -1}, nil
+		}
+		return progress{done: true, text: "is made"}, err
+	})
+	return plan, err
+}
+
+// begin asks for confirmation, hands the trees over if root runs the command on their new host, and starts the recovery.
+func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {
+	question := "Nothing is overwritten."
+	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetGivenUp()) > 0 }) {
+		question = "Their other replicas are given up: make sure that the hosts which are down stay off."
+	}
+	if err := a.Confirm(ctx, c.Yes, "%s", question); err != nil {
+		return nil, err
+	}
+	host, _, _ := strings.Cut(req.GetToHost(), "#")
+	for _, s := range plan.GetShares() {
+		if s.GetGroup() && s.GetObstacle() == "" && host == own.Name && os.Geteuid() == 0 {
+			if err := agent.HandNewTree(own, s.GetDataset(), treePath(s)); err != nil {
+				return nil, err
+			}
+		}
+	}
+	req.DryRun = false
+	a.SetPending("the shares come back all the same", "the same command goes on waiting")
+	return a.api.Replicas.RecoverShares(ctx, req)
+}
+
+func treePath(s *tarnv1.RecoveredShare) string {
+	if path := s.GetPath(); strings.HasPrefix(path, "/") {
+		return path
+	}
+	return "/" + s.GetDataset()
+}
+
+// printRecovery prints the shares of a plan.
+func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) {
+	for _, s := range plan.GetShares() {
+		verb := map[tarnv1.RecoveryKind]string{
+			tarnv1.RecoveryKind_RECOVERY_KIND_LOST: "comes back", tarnv1.RecoveryKind_RECOVERY_KIND_FOUND: "is not in the cluster, and comes back without access rules",
+			tarnv1.RecoveryKind_RECOVERY_KIND_NEW: "is a new share, without the former path, address and access rules", tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN: "is back, or on its way",
+		}[s.GetKind()]
+		fmt.Fprintf(w, "%q %s: %s with %s, %s\n", s.GetName(), verb, command.Plural(int(s.GetDatasets()), "dataset"), command.Plural(int(s.GetStates()), "state"), bytesText(s.GetUsedBytes()))
+		if s.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN {
+			printRecovered(w, req, s)
+		}
+	}
+	if len(plan.GetShares()) > 0 {
+		fmt.Fprintln(w, "No recovered state is pruned for 30 days. A recovery from an off-site host withdraws all orders that wait there.")
+	}
+}
+
+func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
+	if s.GetDataset() != "" {
+		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
+	}
+	fmt.Fprintf(w, "  it goes on from the state of %s\n", localText(s.GetMoment()))
+	if newer := s.GetNewerMembers(); len(newer) > 0 {
+		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", someOf(newer))
+	}
+	if s.GetGroup() {
+		fmt.Fprintf(w, "  root hands the tree to tarn. On another host than this, run there: tarn allow-dataset -r %s %s\n", shellWord(s.GetDataset()), shellWord(treePath(s)))
+	}
+	if len(s.GetGivenUp()) > 0 {
+		fmt.Fprintf(w, "  its replicas on %s count as lost, and are never served again\n", strings.Join(s.GetGivenUp(), ", "))
+	}
+	if s.GetObstacle() != "" {
+		fmt.Fprintf(w, "  it cannot come back now: %s\n", command.Printable(s.GetObstacle()))
+	}
+}
+
+// someOf lists the first few of many names.
+func someOf(names []string) string {
+	const shown = 5
+	text := command.Printable(strings.Join(names[:min(len(names), shown)], ", "))
+	if len(names) > shown {
+		text += fmt.Sprintf(" and %d more", len(names)-shown)
+	}
+	return text
+}
+
+// printLeft names each copy that a recovery leaves behind, with the command that brings it.
+func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) {
+	host, _, _ := strings.Cut(req.GetFromHost(), "#")
+	for _, c := range plan.GetLeft() {
+		if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY {
+			fmt.Fprintf(w, "not recovered: %s has no complete copy of %q\n", host, c.GetName())
+			continue
+		}
+		kind := map[tarnv1.LeftReason]string{
+			tarnv1.LeftReason_LEFT_REASON_DIVERGENT: "a divergent copy", tarnv1.LeftReason_LEFT_REASON_FORMER: "a former share or member",
+			tarnv1.LeftReason_LEFT_REASON_OLDER: "an older copy", tarnv1.LeftReason_LEFT_REASON_UNLABELLED: "a copy without a description",
+		}[c.GetReason()]
+		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, localText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
+	}
+	for _, pool := range plan.GetAbsentPools() {
+		fmt.Fprintf(w, "pool %s of %s is not imported, so its copies are not known\n", pool, host)
+	}
+}
+
+// incomplete returns the error for a recovery that has not brought all that it was to bring, or nil.
+func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
+	for _, s := range plan.GetShares() {
+		if s.GetObstacle() != "" {
+			code := map[bool]int{true: exitUnavailable, false: exitRefused}[s.GetWaits()]
+			return fail(code, "%q is not back: %s", s.GetName(), command.Printable(s.GetObstacle())).next("repeat the command when that is mended")
+		}
+	}
+	unlabelled := func(c *tarnv1.LeftCopy) bool { return c.GetReason() == tarnv1.LeftReason_LEFT_REASON_UNLABELLED }
+	switch {
+	case len(plan.GetShares()) == 0:
+		return fail(exitNotFound, "no share of which %s has a complete copy is lost", req.GetFromHost()).
+			next("`tarn recover NAME --from %s` brings one copy back, also beside its owner", req.GetFromHost())
+	case len(req.GetNames()) == 0 && slices.ContainsFunc(plan.GetLeft(), unlabelled):
+		return fail(exitRefused, "some copies have no description, and may be of lost shares").next("upgrade tarn on that host if it is older, and run the commands above")
+	}
+	return nil
+}
+
+// awaitRecovery waits until the shares of a plan are served, and returns their active replicas.
+func (a *app) awaitRecovery(ctx context.Context, timeout time.Duration, plan *tarnv1.Recovery) (heirs []*tarnv1.Replica, err error) {
+	for _, s := range plan.GetShares() {
+		if s.GetObstacle() != "" {
+			continue
+		}
+		var heir *tarnv1.Replica
+		a.SetPending("the shares come back all the same", "the same command goes on waiting")
+		err := a.await(ctx, waitFlags{Timeout: timeout}, fmt.Sprintf("share %q", s.GetName()), func(ctx context.Context) (p progress, err error) {
+			heir, p, err = a.recoveryProgress(ctx, s.GetShareId())
+			return p, err
+		})
+		if heirs = append(heirs, heir); err != nil {
+			return nil, err
+		}
+	}
+	return heirs, nil
+}
+
+// recoveryProgress returns the active replica of a share, and how far that and those of its members have come.
+func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Replica, p progress, err error) {
+	s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
+	if err == nil {
+		heir, err = a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: s.GetFencing().GetOwnerReplicaId()})
+	}
+	all, parts := []*tarnv1.Replica{heir}, map[string]*tarnv1.Share{id: s}
+	if err == nil && s.GetTree() != nil {
+		all, parts, err = a.activeOfMembers(ctx, s)
+	}
+	p = progress{text: "receives", fraction: -1}
+	back := 0
+	for _, r := range all {
+		if why := display.ReplicaError(r); why != "" && (p.text == "receives" || !r.GetObserved().GetError().GetRetrying()) {
+			p.text = parts[r.GetShareId()].GetName() + ": " + why
+		}
+		if p.figures = cmp.Or(p.figures, transferText(r.GetObserved().GetTransfer())); parts[r.GetShareId()].GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
+			back++
+		}
+	}
+	if back == len(parts) && s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED {
+		p = progress{done: true, text: "served"}
+	} else if s.GetFencing().GetRecoveringFrom() == "" && p.text == "receives" {
+		p.text = "has arrived, and is being mounted"
+	}
+	return heir, p, err
+}
+
+// activeOfMembers returns the active replicas of a group's shares, and those shares by id.
+func (a *app) activeOfMembers(ctx context.Context, group *tarnv1.Share) (all []*tarnv1.Replica, parts map[string]*tarnv1.Share, err error) {
+	members, err := a.members(ctx, group)
+	parts = map[string]*tarnv1.Share{}
+	for _, m := range members {
+		parts[m.GetId()] = m
+	}
+	const atOnce = 100
+	for ids := range slices.Chunk(slices.Sorted(maps.Keys(parts)), atOnce) {
+		page, unlisted := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareIds: ids, ReplicaState: tarnv1.ReplicaState_REPLICA_STATE_ACTIVE, Limit: atOnce})
+		all, err = append(all, page.GetReplicas()...), cmp.Or(err, unlisted)
+	}
+	return all, parts, err
+}

@@ -1,0 +1,125 @@
+package raftfsm
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// The state may be of an old backup, or may have forgotten a deleted share. So a recovery first makes the records agree
+// with the copies that their host has described.
+
+// addFound does that for BeginRecovery.found, and returns those by share.
+func (tx *txn) addFound(c *raftv1.BeginRecovery) (map[string]*raftv1.FoundCopy, *Error) {
+	byShare := map[string]*raftv1.FoundCopy{}
+	for _, f := range c.GetFound() {
+		byShare[f.GetShare().GetId()] = f
+	}
+	if len(byShare) == 0 {
+		return nil, nil
+	}
+	rootID := c.GetFound()[0].GetShare().GetId()
+	for _, m := range slices.Collect(tx.s.AllMembers(rootID)) {
+		if owner, _ := tx.owner(m); IsMember(m) && byShare[m.GetId()] == nil {
+			tx.removeReplica(owner) // its copy, if there is one, becomes an orphan
+		}
+	}
+	for _, f := range c.GetFound() {
+		s, err := tx.foundShare(f, rootID, c)
+		if err == nil {
+			err = tx.foundSource(s, f.GetSource())
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return byShare, nil
+}
+
+// foundShare returns the share of a copy, after it has added or corrected its record.
+func (tx *txn) foundShare(f *raftv1.FoundCopy, rootID string, c *raftv1.BeginRecovery) (*tarnv1.Share, *Error) {
+	said := proto.CloneOf(f.GetShare())
+	root, _ := tx.s.Share(rootID)
+	s, known := tx.s.Share(said.GetId())
+	switch isRoot := said.GetId() == rootID; {
+	case said.GetId() == "" || !isRoot && (root.GetTree() == nil || said.GetMemberName() == ""):
+		return nil, refuse(InvalidArgument, "found", "must have a share, and after it only members of its group")
+	case known && (Mirrored(s) || IsMember(s) == isRoot || !isRoot && s.GetGroupId() != rootID):
+		return nil, refuse(FailedPrecondition, "found", "the copy does not fit share %s", s.GetId())
+	case known:
+		return tx.followCopy(s, said, root), nil
+	case isRoot:
+		if err := cmp.Or(tx.checkNames(said.GetName(), ""), tx.inheritType(said)); err != nil {
+			return nil, err
+		}
+	default:
+		member := tx.newMember(root, &tarnv1.TreeDataset{Name: said.GetMemberName(), Path: said.GetPath(), Encrypted: isEncrypted(said)})
+		member.Id, member.SizeGib, said = said.GetId(), said.GetSizeGib(), member
+	}
+	host, _, err := tx.placement(&tarnv1.Replica{HostId: c.GetHostId(), Pool: c.GetPool()})
+	if err != nil {
+		return nil, err
+	}
+	// This replica stands for the lost owner, and leaves the state in the same command.
+	tx.storeNewShare(said, &tarnv1.Replica{Id: derivedID(said.GetId(), "lost", tx.s.index), Pool: c.GetPool()}, host)
+	return said, nil
+}
+
+// followCopy gives a known share the place that its copy's label has.
+func (tx *txn) followCopy(s, said, group *tarnv1.Share) *tarnv1.Share {
+	next := changeShare(s)
+	if next.GetPath() != "" {
+		next.Path = cmp.Or(said.GetPath(), next.GetPath())
+	}
+	if IsMember(s) {
+		next.MemberName, next.Name = said.GetMemberName(), memberShareName(group, said.GetMemberName())
+	}
+	if next.GetTree() != nil && said.GetTree() != nil {
+		next.Tree = proto.CloneOf(next.GetTree())
+		next.Tree.Containers = said.GetTree().GetContainers()
+	}
+	return tx.saveShare(s, next)
+}
+
+// foundSource makes the replica that has a copy a complete one of the share. It replaces any other on that pool.
+func (tx *txn) foundSource(s *tarnv1.Share, said *tarnv1.Replica) *Error {
+	host, _ := tx.s.Host(said.GetHostId())
+	old, known := tx.s.Replica(said.GetId())
+	beside := tx.s.Beside(s, said)
+	_, hasPool := poolOf(host, said.GetPool())
+	if said.GetId() == "" || !hasPool || !host.GetOffsite() && !Lends(said) || known && old != beside || beside != nil && !MayBeAway(beside) {
+		return refuse(FailedPrecondition, "found", "replica %q does not fit share %s, or is not on that pool", said.GetId(), s.GetId())
+	}
+	if beside != nil && !known {
+		tx.removeReplica(beside)
+	}
+	r := tx.newReplica(&tarnv1.Replica{Id: said.GetId(), Pool: said.GetPool()}, s, host)
+	r.Dataset, r.Container, r.Offsite, r.ReplicaState = "", "", offsiteSettings(nil, !host.GetOffsite()), tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
+	if r.Offsite.LentGuid = said.GetOffsite().GetLentGuid(); known {
+		r = tx.changeReplica(old)
+	}
+	r.Status, r.LaunchedAt, r.Keep = tarnv1.Status_STATUS_AVAILABLE, cmp.Or(r.GetLaunchedAt(), tx.now), cmp.Or(said.GetKeep(), r.GetKeep())
+	r.Offsite.DeletedSnapshots = nil
+	tx.notePool(r, host)
+	tx.putReplica(r)
+	return nil
+}
+
+// withdrawOrders ends the orders to destroy data on an off-site host. They may be an intruder's.
+func (tx *txn) withdrawOrders(hostID string) {
+	host, _ := tx.s.Host(hostID)
+	if !host.GetOffsite() {
+		return
+	}
+	for _, o := range slices.Collect(tx.s.RemovalsOn(hostID)) {
+		tx.dropRemoval(o)
+	}
+	next := proto.CloneOf(host)
+	next.Purges = nil
+	tx.saveHost(host, next)
+	tx.touchHost(hostID, "")
+}
