@@ -23,6 +23,9 @@ func (tx *txn) addFound(c *raftv1.BeginRecovery) (map[string]*raftv1.FoundCopy, 
 		return nil, nil
 	}
 	rootID := c.GetFound()[0].GetShare().GetId()
+	if root, _ := tx.s.Share(rootID); root.GetFencing().GetEpoch() != c.GetExpectedEpoch() {
+		return nil, refuse(Aborted, "expected_epoch", "the share has changed since the plan was made; repeat the command")
+	}
 	for _, m := range slices.Collect(tx.s.AllMembers(rootID)) {
 		if owner, _ := tx.owner(m); IsMember(m) && byShare[m.GetId()] == nil {
 			tx.removeReplica(owner) // its copy, if there is one, becomes an orphan
@@ -69,9 +72,10 @@ func (tx *txn) foundShare(f *raftv1.FoundCopy, rootID string, c *raftv1.BeginRec
 	return said, nil
 }
 
-// followCopy gives a known share the place that its copy's label has.
+// followCopy gives a known share the place that its copy's label has, and withdraws its soft deletion.
 func (tx *txn) followCopy(s, said, group *tarnv1.Share) *tarnv1.Share {
 	next := changeShare(s)
+	next.IsSoftDeleted, next.ScheduledToBeDeletedAt = false, nil
 	if next.GetPath() != "" {
 		next.Path = cmp.Or(said.GetPath(), next.GetPath())
 	}

@@ -3,6 +3,9 @@ package raftfsm
 import (
 	"slices"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -36,8 +39,13 @@ func TestRecoveryFollowsTheCopy(t *testing.T) {
 		n := worldWithBox(t)
 		n.do(&raftv1.PurgeUnknownReplica{Order: &tarnv1.PurgeOrder{HostId: "h5", Pool: "tank", ShareId: "other", ReplicaId: "purged"}})
 		begin := recoveryOf(newShare(id, "dr").GetShare(), 7)
+		if id == "s" {
+			n.do(&raftv1.SoftDeleteShare{Id: id, Keep: durationpb.New(time.Hour)})
+			begin.ExpectedEpoch = 1
+		}
 		n.do(begin)
 		epoch := n.getShare(id).GetFencing().GetEpoch()
+		begin.ExpectedEpoch = epoch
 		if n.do(begin); epoch <= 7 || n.getShare(id).GetFencing().GetEpoch() != epoch {
 			t.Errorf("%s: the epoch is %d, and %d after a repetition", id, epoch, n.getShare(id).GetFencing().GetEpoch())
 		}
@@ -45,13 +53,16 @@ func TestRecoveryFollowsTheCopy(t *testing.T) {
 			t.Errorf("%s: an order on the off-site host stands", id)
 		}
 		owner := n.endRecovery(id)
+		if n.refused(Aborted, "expected_epoch", begin); n.getShare(id).GetIsSoftDeleted() {
+			t.Errorf("%s stays softly deleted", id)
+		}
 		if owner.GetPool() != "dozer" || owner.GetKeep() != "2h:5m" || len(n.f.View().ReplicasOfShare(id)) != 2 || n.getReplica("far").GetOffsite().GetPoolGuid() != "77" {
 			t.Errorf("%s has the replicas %v", id, n.f.View().ReplicasOfShare(id))
 		}
-		if n.do(&raftv1.SetReplicaKeep{Id: owner.GetId(), Keep: "none"}); !WasRecovered(n.getReplica(owner.GetId())) {
+		if n.do(&raftv1.SetReplicaKeep{Id: owner.GetId(), Keep: "none"}); !WasRecovered(n.getReplica(owner.GetId()), n.at) {
 			t.Errorf("%s: a shorter policy ends the protection of the recovered states", id)
 		}
-		if n.do(&raftv1.SetReplicaKeep{Id: owner.GetId(), Keep: "none", Now: true}); WasRecovered(n.getReplica(owner.GetId())) {
+		if n.do(&raftv1.SetReplicaKeep{Id: owner.GetId(), Keep: "none", Now: true}); WasRecovered(n.getReplica(owner.GetId()), n.at) {
 			t.Errorf("%s: the protection cannot be ended", id)
 		}
 	}

@@ -26,8 +26,8 @@ const RecoveryCapability = "recovery"
 const RecoveredFor = 30 * 24 * time.Hour
 
 // WasRecovered reports whether a replica was filled by a recovery whose states it still protects.
-func WasRecovered(r *tarnv1.Replica) bool {
-	return slices.ContainsFunc(r.GetFormerKeeps(), (*tarnv1.FormerKeep).GetRecovered)
+func WasRecovered(r *tarnv1.Replica, now time.Time) bool {
+	return slices.ContainsFunc(r.GetFormerKeeps(), func(f *tarnv1.FormerKeep) bool { return f.GetRecovered() && f.GetUntil().AsTime().After(now) })
 }
 
 // Lends reports whether a replica only stands for the copy of another share.

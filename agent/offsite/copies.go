@@ -119,7 +119,7 @@ func (c Copy) Message(hold time.Duration) *tarnv1.StoredCopy {
 	if !c.Left.IsZero() {
 		m.LeftAt, m.Former = timestamppb.New(c.Left), time.Since(c.Left) > hold
 	}
-	if state := c.StateAt(c.Moment); state.GUID != 0 && state.GUID != c.States.Newest().GUID {
+	if state := c.StateAt(c.Moment); state.GUID != 0 {
 		m.Moment, m.AtMoment = timestamppb.New(c.Moment), &tarnv1.RecoveryGoal{Guid: uint64(state.GUID), TakenAt: timestamppb.New(state.Creation)}
 	}
 	return m

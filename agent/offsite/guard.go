@@ -81,7 +81,9 @@ func (g *Guard) Admit(now time.Time, asked []*tarnv1.Assignment, purges []*tarnv
 	g.now, g.complete = now.Round(0), map[string]bool{}
 	h := hearing{g, map[string]*Order{}, strings.Split(string(released), "\n")}
 	for _, a := range asked {
-		if own := h.admit(a, reports[a.GetReplicaId()]); own != nil {
+		if a.GetOffsite().GetLentGuid() != 0 && g.ledger.Replicas[a.GetReplicaId()] != nil { // its worker would lose its policy
+			delete(reports, a.GetReplicaId())
+		} else if own := h.admit(a, reports[a.GetReplicaId()]); own != nil {
 			admitted = append(admitted, own)
 		}
 	}
@@ -149,13 +151,17 @@ func (h hearing) admit(a *tarnv1.Assignment, said *tarnv1.ReplicaReport) *tarnv1
 }
 
 // follow records how the cluster describes a replica that it updates. An assignment without a label may come from an old
-// backup, unless the cluster has never sent one.
+// backup, unless the cluster has never sent one. A share never becomes a member, nor a member that of another group.
 func (e *Entry) follow(a *tarnv1.Assignment) {
 	if a.GetLabel() == nil && e.Label != nil {
 		return
 	}
 	if !e.Left.IsZero() { // it is taken up again, and a full hold time begins for all its states
 		e.Left, e.LeftTold, e.Heads = time.Time{}, false, nil
+	}
+	old, next := e.label(), a.GetLabel()
+	if member := old.GetMemberName() != ""; old != nil && (member != (next.GetMemberName() != "") || member && old.GetGroupId() != next.GetGroupId()) {
+		return
 	}
 	e.ShareName = a.GetShareName()
 	e.Label, _ = proto.MarshalOptions{Deterministic: true}.Marshal(a.GetLabel()) // it has just been decoded

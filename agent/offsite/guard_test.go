@@ -238,3 +238,15 @@ func TestStoppedCopyIsNotedUntilItIsTakenUpAgain(t *testing.T) {
 		t.Errorf("it is not taken up with a full hold time: %+v", b.ledger)
 	}
 }
+
+func TestHomeCannotDisguiseACopy(t *testing.T) {
+	b, a := newBox(t, t.TempDir()), secondary("90d:1d")
+	a.Label = &tarnv1.CopyLabel{Name: "home"}
+	b.hear(0, a)
+	a.Label = &tarnv1.CopyLabel{Name: "home", GroupId: "g", MemberName: "m"}
+	b.hear(time.Hour, a)
+	a.Offsite = &tarnv1.Offsite{LentGuid: 1}
+	if got := b.hear(time.Hour, a); got != nil || len(b.ledger.Stopped()) != 1 {
+		t.Errorf("the agent gets %v, and %d copies count as stopped", got, len(b.ledger.Stopped()))
+	}
+}

@@ -103,17 +103,24 @@ func poolFor(h *tarnv1.Host, former string) string {
 // down counts as lost, too.
 func (s *replicas) checkLost(v *raftfsm.View, share *tarnv1.Share, vouched bool) error {
 	for _, r := range v.ReplicasOfShare(share.GetId()) {
-		host, _ := v.Host(r.GetHostId())
-		said := s.freshReport(r, time.Now())
-		missing := said.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && !said.GetError().GetRetrying()
-		empty := r.GetId() != share.GetFencing().GetOwnerReplicaId() && said != nil && said.GetError().GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
-		switch {
-		case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || vouched && host.GetState() == tarnv1.HostState_HOST_STATE_DOWN || !hasPool(host, r.GetPool()):
-		case said.GetHeadGuid() != 0 || said.GetReady():
-			return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + quotedName(share) + " is not lost: " + host.GetName() + " has its data"}
-		case !missing && !empty:
-			return gate.Refused("", "host %s has not said whether it has the data of share %s: `tarn replica show %s` says more", host.GetName(), quotedName(share), r.GetId())
+		if err := s.checkReplicaLost(v, share, r, vouched); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func (s *replicas) checkReplicaLost(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica, vouched bool) error {
+	host, _ := v.Host(r.GetHostId())
+	said := s.freshReport(r, time.Now())
+	missing := said.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && !said.GetError().GetRetrying()
+	empty := r.GetId() != share.GetFencing().GetOwnerReplicaId() && said != nil && said.GetError().GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
+	switch {
+	case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || vouched && host.GetState() == tarnv1.HostState_HOST_STATE_DOWN || !hasPool(host, r.GetPool()):
+	case said.GetHeadGuid() != 0 || said.GetReady():
+		return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + quotedName(share) + " is not lost: " + host.GetName() + " has its data"}
+	case !missing && !empty:
+		return gate.Refused("", "host %s has not said whether it has the data of share %s: `tarn replica show %s` says more", host.GetName(), quotedName(share), r.GetId())
 	}
 	return nil
 }

@@ -140,10 +140,10 @@ func (r *recovery) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error) 
 
 // begin proposes the recovery of one share or group.
 func (r *recovery) begin(ctx context.Context, item *recovered) error {
-	if item.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN && (item.fresh || !raftfsm.Recovering(item.share)) {
+	if item.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN && (item.fresh || !r.redirects(item)) {
 		return nil
 	}
-	c := &raftv1.BeginRecovery{HostId: r.to.GetId(), Pool: item.pool, Epochs: map[string]uint64{}, WholeHistory: true}
+	c := &raftv1.BeginRecovery{HostId: r.to.GetId(), Pool: item.pool, Epochs: map[string]uint64{}, WholeHistory: true, ExpectedEpoch: item.share.GetFencing().GetEpoch()}
 	for _, stored := range item.copies {
 		found := r.found(item, stored)
 		c.Found, c.Epochs[found.GetShare().GetId()] = append(c.Found, found), min(stored.GetEpoch(), maxEpoch)
@@ -155,6 +155,13 @@ func (r *recovery) begin(ctx context.Context, item *recovered) error {
 	}
 	_, err := r.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_BeginRecovery{BeginRecovery: c}})
 	return err
+}
+
+// redirects reports whether the request names another place or source for a share that is being recovered.
+func (r *recovery) redirects(item *recovered) bool {
+	f := item.share.GetFencing()
+	heir, _ := r.v.Replica(f.GetOwnerReplicaId())
+	return raftfsm.Recovering(item.share) && (heir.GetHostId() != r.to.GetId() || heir.GetPool() != item.pool || f.GetRecoveringFrom() != item.copies[0].GetReplicaId())
 }
 
 // found returns the part of the command for one copy of an item.
@@ -170,7 +177,8 @@ func (r *recovery) found(item *recovered, c *tarnv1.StoredCopy) *raftv1.FoundCop
 	if c.GetEncrypted() {
 		f.Share.ExtraSpecs = map[string]string{extraspec.EncryptionKey: "true"}
 	}
-	if f.Source.Keep = validKeep(c.GetKeep()); !r.req.GetNewest() && len(item.copies) > 1 {
+	// A copy goes on while it is lent. Only an off-site host is sure to keep its present state until that is sent.
+	if f.Source.Keep = validKeep(c.GetKeep()); !r.req.GetNewest() && len(item.copies) > 1 && (r.from.GetOffsite() || isAhead(c)) {
 		f.Goal = c.GetAtMoment()
 	}
 	if item.fresh {

@@ -40,6 +40,11 @@ func poolOfCopy(c *tarnv1.StoredCopy) string {
 
 func isMemberCopy(c *tarnv1.StoredCopy) bool { return c.GetLabel().GetMemberName() != "" }
 
+// isAhead reports whether a copy has states after the newest moment of its group.
+func isAhead(c *tarnv1.StoredCopy) bool {
+	return c.GetAtMoment() != nil && c.GetNewestAt().AsTime().After(c.GetAtMoment().GetTakenAt().AsTime())
+}
+
 // betterFirst orders copies: no divergent one before another, then those that home still updates, and then the newer.
 // The copy of a group is as new as its newest member on that pool.
 func (r *recovery) betterFirst(all []*tarnv1.StoredCopy) func(a, b *tarnv1.StoredCopy) int {
@@ -129,14 +134,15 @@ func (r *recovery) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*reco
 	owner, _ := r.v.Replica(item.share.GetFencing().GetOwnerReplicaId())
 	alive := r.checkAllLost(item.share, c)
 	refusal, _ := errors.AsType[*raftfsm.Error](alive)
+	exists := refusal != nil && refusal.Code == raftfsm.AlreadyExists
 	switch {
 	case c.GetLabel() == nil || isMemberCopy(c) && !r.isBack(c) || c.GetDivergent() || !r.from.GetOffsite() || r.req.GetInto() != "":
 		item.fresh = true
-	case raftfsm.Recovering(item.share) || alive != nil && raftfsm.WasRecovered(owner) && !r.req.GetBeside():
+	case raftfsm.Recovering(item.share) || exists && raftfsm.WasRecovered(owner, time.Now()):
 		item.Kind = tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN
 	case alive != nil && r.req.GetBeside():
 		item.fresh = true
-	case refusal != nil && refusal.Code == raftfsm.AlreadyExists:
+	case exists && (owner == nil || r.checkReplicaLost(r.v, item.share, owner, true) != nil):
 		return nil, alive
 	case item.share == nil:
 		item.Kind = tarnv1.RecoveryKind_RECOVERY_KIND_FOUND
@@ -144,7 +150,13 @@ func (r *recovery) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*reco
 		item.Kind = tarnv1.RecoveryKind_RECOVERY_KIND_LOST
 	}
 	if alive != nil && !item.fresh && item.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN {
-		item.Obstacle, item.Waits = refusal.Message, true
+		if item.Obstacle, item.Waits = refusal.Message, !exists; exists {
+			item.Obstacle = fmt.Sprintf("its active replica is lost, but not all its data at home. Promote a copy of `tarn replica list --share %s` by force, "+
+				"or get the off-site one as a new share: `tarn recover %[1]s --from %s`", c.GetShareId(), r.from.GetName())
+		}
+	}
+	if item.fresh && c.GetGuid() == 0 {
+		item.Obstacle = "the agent of " + r.from.GetName() + " needs an upgrade"
 	}
 	if c.GetLabel().GetTree() != nil && !c.GetDivergent() {
 		r.addMembers(item, named)
@@ -158,7 +170,7 @@ func (r *recovery) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*reco
 func (r *recovery) isBack(c *tarnv1.StoredCopy) bool {
 	s, _ := r.v.Share(c.GetShareId())
 	owner, _ := r.v.Replica(s.GetFencing().GetOwnerReplicaId())
-	return !r.req.GetBeside() && !raftfsm.Recovering(s) && raftfsm.WasRecovered(owner)
+	return !r.req.GetBeside() && !raftfsm.Recovering(s) && raftfsm.WasRecovered(owner, time.Now())
 }
 
 // checkAllLost is checkLost for a share and its members. A share that the cluster does not know is lost unless a host
@@ -291,7 +303,7 @@ func (item *recovered) summarize(newest bool) {
 		if at := c.GetNewestAt().AsTime(); at.After(last) {
 			last = at
 		}
-		if c.GetAtMoment() != nil && !newest && len(item.copies) > 1 {
+		if isAhead(c) && !newest && len(item.copies) > 1 {
 			item.NewerMembers, item.Moment = append(item.NewerMembers, c.GetName()), c.GetMoment()
 		}
 	}
@@ -311,43 +323,4 @@ func (r *recovery) examine(ctx context.Context, item *recovered) {
 	} else if why := answer.GetManage().GetObstacle(); why != "" {
 		item.Obstacle = fmt.Sprintf("%s: %s; `tarn recover %s --from %s --into DATASET` gives it another place", r.to.GetName(), why, item.copies[0].GetDataset(), r.from.GetName())
 	}
-}
-
-// leftBehind returns the copies that neither come back nor belong to a replica that goes on. With names, those are the
-// ones of the named shares and their members.
-func (r *recovery) leftBehind(items []*recovered) (left []*tarnv1.LeftCopy) {
-	coming, related := map[string]*tarnv1.StoredCopy{}, map[string]bool{}
-	for _, item := range items {
-		for _, c := range item.copies {
-			coming[c.GetDataset()], coming[c.GetShareId()], coming[c.GetName()], related[c.GetShareId()] = c, c, c, !c.GetDivergent()
-		}
-	}
-	has := map[string]bool{}
-	for _, c := range r.copies {
-		_, current := r.v.Replica(c.GetReplicaId())
-		s, _ := r.v.Share(cmp.Or(c.GetLabel().GetGroupId(), c.GetShareId()))
-		goesOn := current && !c.GetDivergent() && (c.GetLeftAt() == nil || coming[s.GetId()] == nil && r.checkAllLost(s, c) != nil)
-		if has[c.GetShareId()] = true; coming[c.GetDataset()] == nil && !goesOn && (len(r.req.GetNames()) == 0 || related[c.GetShareId()] || related[c.GetLabel().GetGroupId()]) {
-			left = append(left, &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: whyLeft(c, coming)})
-		}
-	}
-	for rep := range r.v.ReplicasOnHost(r.from.GetId()) {
-		s, _ := r.v.Share(rep.GetShareId())
-		if !has[s.GetId()] && raftfsm.IsOffsite(rep) && !raftfsm.Lends(rep) && (len(r.req.GetNames()) == 0 || related[s.GetGroupId()]) && r.checkLost(r.v, s, true) == nil {
-			left, has[s.GetId()] = append(left, &tarnv1.LeftCopy{Name: s.GetName(), Reason: tarnv1.LeftReason_LEFT_REASON_NO_COPY}), true
-		}
-	}
-	return left
-}
-
-func whyLeft(c *tarnv1.StoredCopy, coming map[string]*tarnv1.StoredCopy) tarnv1.LeftReason {
-	switch {
-	case c.GetDivergent():
-		return tarnv1.LeftReason_LEFT_REASON_DIVERGENT
-	case c.GetLabel() == nil:
-		return tarnv1.LeftReason_LEFT_REASON_UNLABELLED
-	case coming[c.GetShareId()] != nil || coming[c.GetName()] != nil:
-		return tarnv1.LeftReason_LEFT_REASON_OLDER
-	}
-	return tarnv1.LeftReason_LEFT_REASON_FORMER
 }

@@ -149,6 +149,8 @@ func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.R
 		fmt.Fprintf(w, "%q %s: %s with %s, %s\n", s.GetName(), verb, command.Plural(int(s.GetDatasets()), "dataset"), command.Plural(int(s.GetStates()), "state"), bytesText(s.GetUsedBytes()))
 		if s.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN {
 			printRecovered(w, req, s)
+		} else if req.GetBeside() && req.GetInto() == "" {
+			fmt.Fprintln(w, "  --into DATASET makes another share of the copy")
 		}
 	}
 	if len(plan.GetShares()) > 0 {
@@ -190,7 +192,7 @@ func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recov
 	host, _, _ := strings.Cut(req.GetFromHost(), "#")
 	for _, c := range plan.GetLeft() {
 		if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY {
-			fmt.Fprintf(w, "not recovered: %s has no complete copy of %q\n", host, c.GetName())
+			fmt.Fprintf(w, "not recovered: %q is lost, and %s has no complete copy that fits\n", c.GetName(), host)
 			continue
 		}
 		kind := map[tarnv1.LeftReason]string{
@@ -213,11 +215,17 @@ func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
 		}
 	}
 	unlabelled := func(c *tarnv1.LeftCopy) bool { return c.GetReason() == tarnv1.LeftReason_LEFT_REASON_UNLABELLED }
+	elsewhere := func(lost *tarnv1.LeftCopy) bool { // its copy may be on another pool than that of its group
+		return lost.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY &&
+			(len(plan.GetAbsentPools()) > 0 || slices.ContainsFunc(plan.GetLeft(), func(c *tarnv1.LeftCopy) bool { return c != lost && c.GetName() == lost.GetName() }))
+	}
 	switch {
+	case slices.ContainsFunc(plan.GetLeft(), elsewhere):
+		return fail(exitRefused, "some lost shares are not back").next("import the pools, or run the commands above")
 	case len(plan.GetShares()) == 0:
 		return fail(exitNotFound, "no share of which %s has a complete copy is lost", req.GetFromHost()).
 			next("`tarn recover NAME --from %s` brings one copy back, also beside its owner", req.GetFromHost())
-	case len(req.GetNames()) == 0 && slices.ContainsFunc(plan.GetLeft(), unlabelled):
+	case slices.ContainsFunc(plan.GetLeft(), unlabelled):
 		return fail(exitRefused, "some copies have no description, and may be of lost shares").next("upgrade tarn on that host if it is older, and run the commands above")
 	}
 	return nil

@@ -4592,7 +4592,7 @@ type StoredCopy struct {
 	UsedBytes int64                  `protobuf:"varint,10,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	States    int32                  `protobuf:"varint,11,opt,name=states,proto3" json:"states,omitempty"`
 	NewestAt  *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=newest_at,json=newestAt,proto3" json:"newest_at,omitempty"`
-	// For a share of a group that has states after the newest moment that all members have: its state at that moment.
+	// For a share of a group: its state at the newest moment that all members have.
 	AtMoment *RecoveryGoal `protobuf:"bytes,13,opt,name=at_moment,json=atMoment,proto3" json:"at_moment,omitempty"`
 	// That moment, for each share of a group.
 	Moment *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=moment,proto3" json:"moment,omitempty"`

@@ -7258,7 +7258,9 @@ type BeginRecovery struct {
 	// on the copy's host are withdrawn.
 	WholeHistory bool `protobuf:"varint,410,opt,name=whole_history,json=wholeHistory,proto3" json:"whole_history,omitempty"`
 	// With whole_history: the copies that come back, that of the group's share first. Members without one are dropped.
-	Found         []*FoundCopy `protobuf:"bytes,411,rep,name=found,proto3" json:"found,omitempty"`
+	Found []*FoundCopy `protobuf:"bytes,411,rep,name=found,proto3" json:"found,omitempty"`
+	// With found: the epoch at which the share was judged lost, or 0 if the state had no such share.
+	ExpectedEpoch uint64 `protobuf:"varint,412,opt,name=expected_epoch,json=expectedEpoch,proto3" json:"expected_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7333,6 +7335,13 @@ func (x *BeginRecovery) GetFound() []*FoundCopy {
 		return x.Found
 	}
 	return nil
+}
+
+func (x *BeginRecovery) GetExpectedEpoch() uint64 {
+	if x != nil {
+		return x.ExpectedEpoch
+	}
+	return 0
 }
 
 // FoundCopy is a copy as its host has described it. The records that the state lacks are added.
@@ -8057,14 +8066,15 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"replica_id\x18\x9a\x03 \x01(\tR\treplicaId\"O\n" +
 	"\x11SetReplicaOffsite\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
-	"\aoffsite\x18\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"\xb6\x02\n" +
+	"\aoffsite\x18\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\"\xde\x02\n" +
 	"\rBeginRecovery\x12&\n" +
 	"\x0ffrom_replica_id\x18\x01 \x01(\tR\rfromReplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x12\n" +
 	"\x04pool\x18\x03 \x01(\tR\x04pool\x12?\n" +
 	"\x06epochs\x18\x04 \x03(\v2'.tarn.raft.v1.BeginRecovery.EpochsEntryR\x06epochs\x12$\n" +
 	"\rwhole_history\x18\x9a\x03 \x01(\bR\fwholeHistory\x12.\n" +
-	"\x05found\x18\x9b\x03 \x03(\v2\x17.tarn.raft.v1.FoundCopyR\x05found\x1a9\n" +
+	"\x05found\x18\x9b\x03 \x03(\v2\x17.tarn.raft.v1.FoundCopyR\x05found\x12&\n" +
+	"\x0eexpected_epoch\x18\x9c\x03 \x01(\x04R\rexpectedEpoch\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb4\x01\n" +
