@@ -303,6 +303,9 @@ func pollWait(msg any) time.Duration {
 	if past, ok := msg.(interface{ GetAt() *timestamppb.Timestamp }); ok && past.GetAt() != nil {
 		return pastWait
 	}
+	if _, ok := msg.(*tarnv1.RecoverSharesRequest); ok {
+		return 5 * time.Minute // a host lists all its snapshots, and another examines the datasets
+	}
 	return 0
 }
 

@@ -174,8 +174,8 @@ func (s *site) rebuild(box *server, safe, good string) {
 
 // oneMemberBack gets a destroyed member back while home is alive.
 func (s *site) oneMemberBack(s1 *server) {
-	s1.until("zfs destroy -r tank/users/bob")
-	s1.until("! tarn share show users/bob")
+	s1.sh("zfs set tarn:exclude=on tank/users/bob")
+	s1.until("! tarn share show users/bob && zfs destroy -r tank/users/bob")
 	s1.types("tarn recover users/bob --from box --into tank/bob")
 	s1.sh("grep bob /tank/bob/file; touch /tank/bob/new; tarn recover users/bob --from box --into tank/bob; ls /tank/bob/new")
 	s1.refuses("tarn recover users/ann --from box --into tank/users", "tank/users")

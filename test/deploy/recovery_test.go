@@ -94,8 +94,9 @@ func (l *life) step() {
 		l.note(name + " joins")
 		l.move(a, name, name)
 	case n == 8 && a != ".":
-		l.s1.until(pick(l.rand, []string{"zfs destroy -r ", "zfs set tarn:exclude=on "}) + dataset(a))
+		l.s1.sh("zfs set tarn:exclude=on " + dataset(a))
 		l.s1.until("! tarn share show t/" + a)
+		l.s1.until("zfs destroy -r " + dataset(a))
 		l.members = slices.DeleteFunc(l.members, func(m string) bool { return m == a })
 		l.note(a + " leaves")
 	case n >= 9 && n < 11:
