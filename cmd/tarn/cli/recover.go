@@ -266,7 +266,10 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 		if why := display.ReplicaError(r); why != "" && (p.text == "receives" || !r.GetObserved().GetError().GetRetrying()) {
 			p.text = parts[r.GetShareId()].GetName() + ": " + why
 		}
-		if p.figures = cmp.Or(p.figures, transferText(r.GetObserved().GetTransfer())); parts[r.GetShareId()].GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
+		if t := r.GetObserved().GetTransfer(); t != nil {
+			p.figures = ", " + transferText(t)
+		}
+		if parts[r.GetShareId()].GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 			back++
 		}
 	}
