@@ -145,7 +145,8 @@ func (w *Worker) ready() bool {
 	case tarnv1.Role_ROLE_ACTIVE:
 		return true
 	case tarnv1.Role_ROLE_SECONDARY:
-		return w.s.diverged == nil && !w.s.modified && f.versions.Newest().GUID != 0 && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix)
+		return w.s.diverged == nil && !w.s.modified && f.versions.Newest().GUID != 0 &&
+			(w.s.a.GetRecovering() || !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix)) // a recovery may bring a divergent copy
 	case tarnv1.Role_ROLE_FENCED:
 		return w.s.acked()
 	}

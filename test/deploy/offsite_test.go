@@ -203,6 +203,7 @@ func secondPool(s *site) {
 	s1.sh("tarn replicate -r tank/users --to s1#usb")
 	s1.until("tarn check")
 	s1.sh("tarn recover photos --from s1#usb; grep photos /tank/photos-recovered/file; tarn share delete photos-recovered --yes --wait")
+	s.destroyedMemberBack(s1)
 	s1.refuses("tarn pool eject tank", "active replica")
 
 	s1.sh("tarn pool eject usb; echo later | tee -a /tank/photos/file /tank/users/ann/file")
@@ -231,4 +232,15 @@ func secondPool(s *site) {
 	s1.sh("tarn group promote users --to s1#usb --force --reason 'tank is lost' --wait")
 	s.says(s1.sh("cat /usb/photos/file /usb/users/ann/file; touch /usb/photos/new /usb/users/ann/new"), "photos\nlater\nusers/ann\nlater")
 	s1.sh("tarn snapshot show away | grep available")
+}
+
+// destroyedMemberBack makes a new share of the divergent copy that a destroyed member has left on the second pool.
+func (s *site) destroyedMemberBack(s1 *server) {
+	s1.sh("zfs create tank/users/gone; echo gone >/tank/users/gone/file")
+	s1.until("tarn group show users | grep 'users/gone .*in_sync' && tarn replica resync users/s1#usb --wait && zfs destroy -r tank/users/gone")
+	s1.until("tarn replica divergent list --all | grep usb")
+	s1.sh("tarn recover users/gone --from s1#usb --into tank/back; grep gone /tank/back/file; touch /tank/back/new")
+	s1.sh("tarn replica create back --only-host s1#usb --wait; tarn replica delete back/s1#usb --yes --wait; tarn share delete back --yes --wait")
+	s1.sh("for id in $(tarn -q replica divergent list --all); do tarn replica divergent purge $id --reason saved --yes; done")
+	s1.until("tarn check")
 }
