@@ -1,11 +1,9 @@
 package replicate
 
 import (
-	"fmt"
 	"strconv"
 	"time"
 
-	"tarn/agent/naming"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -72,34 +70,6 @@ func (w *Worker) sourceHead() (stream.Seen, bool) {
 	return seen, ok && seen.Epoch == w.assigned.GetEpoch()
 }
 
-// unnoted returns the marks that a secondary has yet to set: the newest moment of its group, and, during a recovery, up
-// to where its states have to stay.
-func (s *state) unnoted() map[string]string {
-	marks := map[string]string{}
-	if s.moment != "" && s.moment != s.f.ds.Local(naming.MarkMoment) {
-		marks[naming.MarkMoment] = s.moment
-	}
-	if newest := s.f.versions.Newest().CreateTXG; s.a.GetRecovering() && newest > s.f.earlier {
-		marks[naming.MarkEarlier] = strconv.FormatUint(newest, 10)
-	}
-	return marks
-}
-
-// onOtherPool reports whether the replica's pool has the name of the one that it was made on, and is another.
-func (s *state) onOtherPool() bool {
-	want := s.a.GetOffsite().GetPoolGuid()
-	return want != "" && s.poolGUID != 0 && want != s.poolGUID.String()
-}
-
-// otherPool is the refusal to fill such a pool.
-type otherPool string
-
-// Error implements error.
-func (pool otherPool) Error() string {
-	return fmt.Sprintf("pool %s is not the one that has this copy, but another of that name. Give each disk a name of its own: "+
-		"`zpool export %[1]s`, `zpool import %[1]s %[1]s2`, `tarn setup --pool %[1]s2`. If it replaces the former one, delete the replica and create it again", string(pool))
-}
-
 // afterParents puts the first claim of a name off while Config.AwaitParents asks for that.
 func (w *Worker) afterParents(act action) action {
 	if act.kind == doClaim && w.s.f.ds == nil && w.cfg.AwaitParents != nil {
@@ -116,9 +86,6 @@ func (w *Worker) leaveTurns() {
 		w.cfg.Pace.Leave()
 	}
 }
-
-// inRecovery reports whether this is an off-site replica of a lost share. It has no source until that is back.
-func (s *state) inRecovery() bool { return s.a.GetOffsite() != nil && s.a.GetSource() == nil }
 
 // mayPull reports whether a secondary may start a pull.
 func (s *state) mayPull() bool { return !s.pulling && s.rest == 0 && !s.inRecovery() }

@@ -150,6 +150,10 @@ func TestStep(t *testing.T) {
 		{"one pull at a time", stateFor(secondary, 3, replica, func(s *state) { s.wantPull, s.pulling = true, true }), doIdle},
 		{"missing: everything", stateFor(secondary, 3, replica, func(s *state) { s.f = facts{} }), doPullStaging},
 		{"arrived: adopt", stateFor(secondary, 3, replica, func(s *state) { s.f = facts{staging: &zfs.Dataset{}, arrived: 1} }), doInstallStaging},
+		{"arrived, and home is lost: adopt", stateFor(secondary, 3, replica, func(s *state) {
+			s.f, s.a.Offsite, s.a.Source = facts{staging: &zfs.Dataset{}, arrived: 1}, &tarnv1.Offsite{}, nil
+		}), doInstallStaging},
+		{"missing, and home is lost: wait", stateFor(secondary, 3, replica, func(s *state) { s.f, s.a.Offsite, s.a.Source = facts{}, &tarnv1.Offsite{}, nil }), doIdle},
 		{"demotion: out of reach", stateFor(fenced, 3, primary, func(s *state) { s.export = nil; s.f.ds.Mounted = true }), doUnexport},
 		{"demotion: unmount", stateFor(fenced, 3, primary, func(s *state) { s.f.ds.Mounted = true }), doUnmount},
 		{"demotion: read-only", stateFor(fenced, 3, primary, func(s *state) { s.f.ds.ReadOnly = false }), doReadOnly},

@@ -162,8 +162,8 @@ func secondaryRules(s *state) []rule {
 // stagingRules returns the rules that receive a full stream, and make it the replica's dataset.
 func stagingRules(s *state) []rule {
 	return []rule{
-		must(s.inRecovery(), do(doIdle)),
-		must(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
+		must(s.inRecovery() && s.f.arrived == 0, do(doIdle)), // a complete copy is installed, so that it can come back
+		must(s.a.GetSource() == nil && !s.inRecovery(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 		must(s.unclaimed(), do(doClaim)),
 		must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
 		must(s.stagingUnusable(), do(doDropStaging)),

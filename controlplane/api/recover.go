@@ -3,11 +3,13 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -71,11 +73,16 @@ func (s *replicas) newRecovery(ctx context.Context, req *tarnv1.RecoverSharesReq
 		return nil, err
 	}
 	intoPool, _, _ := strings.Cut(req.GetInto(), "/")
+	_, reported := r.Soft.Host(r.to.GetId()) // until then its record may be that of a backup
 	switch r.toPool = cmp.Or(r.toPool, intoPool); {
 	case !r.from.GetOffsite() && (!req.GetBeside() || len(req.GetNames()) == 0):
 		return nil, gate.Invalid("from_host", "%s is no off-site host; `tarn recover NAME --from %[1]s` makes a new share of one of its copies", r.from.GetName())
-	case r.to.GetOffsite() || r.to.GetCapabilities()[raftfsm.RecoveryCapability] != "true":
-		return nil, gate.Invalid("to_host", "%s cannot take a recovered share: it is off-site, or its agent needs an upgrade", r.to.GetName())
+	case r.to.GetOffsite():
+		return nil, gate.Invalid("to_host", "%s is off-site, and cannot take a recovered share", r.to.GetName())
+	case !reported:
+		return nil, gate.Refused("", "host %s has not reported yet: `tarn doctor` there says why", r.to.GetName())
+	case r.v.CommandVersion() < raftfsm.Version10 || r.to.GetCapabilities()[raftfsm.RecoveryCapability] != "true":
+		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("the method is served when all control-plane nodes and the receiving agent are upgraded"))
 	case r.toPool != "" && !hasPool(r.to, r.toPool) || intoPool != "" && intoPool != r.toPool:
 		return nil, gate.Invalid("to_host", "%s has no pool %s, or the dataset is on another; `tarn pool list` has the names", r.to.GetName(), r.toPool)
 	}

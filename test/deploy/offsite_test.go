@@ -244,3 +244,22 @@ func (s *site) destroyedMemberBack(s1 *server) {
 	s1.sh("for id in $(tarn -q replica divergent list --all); do tarn replica divergent purge $id --reason saved --yes; done")
 	s1.until("tarn check")
 }
+
+// seededDisk carries the first copy to the off-site host, which must not receive it again.
+func seededDisk(s *site) {
+	s1, box := s.add("s1", 1, true), s.add("box", 9, true)
+	s1.sh("mkdir /var/disk; truncate -s 4G /var/disk/usb; zpool create usb /var/disk/usb; zfs create tank/photos; head -c 20M /dev/urandom >/tank/photos/file")
+	s1.sh("tarn setup --pool tank --pool usb; tarn share manage tank/photos --host s1 --name photos --type replicated --wait")
+	s1.types("tarn setup --invite --offsite")
+	box.types("tarn setup --join TOKEN --pool tank")
+	s1.types("tarn replica create photos --only-host s1#usb --wait")
+	s1.types("tarn pool eject usb")
+	box.feed("tar -C /var -x", s1.sh("tar -C /var -cS disk"))
+	box.types("zpool import usb", "import", "import -d /var/disk")
+	box.types("tarn setup --pool usb")
+	s1.until("tarn pool list | grep 'box.*#usb.*ONLINE'")
+	s1.types("tarn replica create photos --only-host box#usb --wait")
+	box.sh("test $(cat /sys/class/net/eth0/statistics/rx_bytes) -lt 10000000")
+	s1.types("tarn replica unmanage photos/s1#usb")
+	s1.until("test $(tarn -q replica list --share photos | wc -l) = 2 && tarn check")
+}

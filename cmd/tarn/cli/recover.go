@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -33,7 +34,7 @@ type recoverFlags struct {
 type recoverCmd struct {
 	Name string `arg:"" help:"Name or id of a share, a group or a member, or the dataset of a copy."`
 	From string `required:"" help:"Host that has the copy, as HOST or HOST#POOL." placeholder:"HOST"`
-	Into string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, if the former owner is alive or silent." placeholder:"DATASET"`
+	Into string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former owner is known to be lost." placeholder:"DATASET"`
 	recoverFlags
 }
 
@@ -50,8 +51,15 @@ type offsiteRecover struct {
 
 // Run brings the lost shares back.
 func (c *offsiteRecover) Run(ctx context.Context, a *app, _ *client.Client) error {
-	return c.recover(ctx, a, &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: c.Shares})
+	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: c.Shares}
+	err := c.recover(ctx, a, req)
+	if errors.Is(err, errOlderCluster) {
+		return c.recoverNewest(ctx, a, req.GetToHost())
+	}
+	return err
 }
+
+var errOlderCluster = errors.New("a control-plane node or the receiving host has an older release")
 
 // recover prints the plan of a request, starts it, and waits until all is served. Repeating it goes on waiting.
 func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverSharesRequest) error {
@@ -95,7 +103,7 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 		i, patient := slices.IndexFunc(plan.GetShares(), (*tarnv1.RecoveredShare).GetWaits), time.Since(begun) < restorePatience
 		switch code := connect.CodeOf(err); {
 		case code == connect.CodeUnimplemented:
-			return progress{}, fail(exitRefused, "a control-plane node is too old for this command").next("upgrade tarn on all of them")
+			return progress{}, fail(exitRefused, "%w", errOlderCluster).next("upgrade tarn on them")
 		case code == connect.CodeFailedPrecondition && patient:
 			return progress{text: command.ErrorText(err), fraction: -1}, nil
 		case code == connect.CodeFailedPrecondition:
@@ -110,11 +118,13 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 	return plan, err
 }
 
+const givenUpWarning = "Their other replicas are given up: make sure that the hosts which are down stay off."
+
 // begin asks for confirmation, hands the trees over if root runs the command on their new host, and starts the recovery.
 func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {
 	question := "Nothing is overwritten."
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetGivenUp()) > 0 }) {
-		question = "Their other replicas are given up: make sure that the hosts which are down stay off."
+		question = givenUpWarning
 	}
 	if err := a.Confirm(ctx, c.Yes, "%s", question); err != nil {
 		return nil, err

@@ -135,7 +135,7 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	return nil
 }
 
-// tellingFields matches the fields in the details of an audit record that tell a reader who or what it was about.
+// tellingFields matches the fields that name the user, rule or policy of an audit record.
 var tellingFields = regexp.MustCompile(`"(id|share_id|name|roles?|access_to|access_level|keep|tarn:keep)":("[^"]{0,100}"|\[[^]]{0,100}])`)
 
 // printLastChanges lists the last changes in a backup by which an intruder could stay in, or destroy history.

@@ -1,0 +1,41 @@
+package replicate
+
+import (
+	"fmt"
+	"strconv"
+
+	"tarn/agent/naming"
+)
+
+// The checks in this file concern only off-site and local copies.
+
+// inRecovery reports whether this is an off-site replica of a lost share. It has no source until that is back.
+func (s *state) inRecovery() bool { return s.a.GetOffsite() != nil && s.a.GetSource() == nil }
+
+// unnoted returns the marks that a secondary has yet to set: the newest moment of its group, and, during a recovery, up
+// to where its states have to stay.
+func (s *state) unnoted() map[string]string {
+	marks := map[string]string{}
+	if s.moment != "" && s.moment != s.f.ds.Local(naming.MarkMoment) {
+		marks[naming.MarkMoment] = s.moment
+	}
+	if newest := s.f.versions.Newest().CreateTXG; s.a.GetRecovering() && newest > s.f.earlier {
+		marks[naming.MarkEarlier] = strconv.FormatUint(newest, 10)
+	}
+	return marks
+}
+
+// onOtherPool reports whether the replica's pool has the name of the one that it was made on, and is another.
+func (s *state) onOtherPool() bool {
+	want := s.a.GetOffsite().GetPoolGuid()
+	return want != "" && s.poolGUID != 0 && want != s.poolGUID.String()
+}
+
+// otherPool is the refusal to fill such a pool.
+type otherPool string
+
+// Error implements error.
+func (pool otherPool) Error() string {
+	return fmt.Sprintf("pool %s is not the one that has this copy, but another of that name. Give each disk a name of its own: "+
+		"`zpool export %[1]s`, `zpool import %[1]s %[1]s2`, `tarn setup --pool %[1]s2`. If it replaces the former one, delete the replica and create it again", string(pool))
+}
