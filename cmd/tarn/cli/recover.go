@@ -271,7 +271,6 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 		all, parts, err = a.activeOfMembers(ctx, s)
 	}
 	p = progress{text: "receives", fraction: -1}
-	back := 0
 	for _, r := range all {
 		if why := display.ReplicaError(r); why != "" && (p.text == "receives" || !r.GetObserved().GetError().GetRetrying()) {
 			p.text = parts[r.GetShareId()].GetName() + ": " + why
@@ -279,11 +278,9 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 		if t := r.GetObserved().GetTransfer(); t != nil {
 			p.figures = ", " + transferText(t)
 		}
-		if parts[r.GetShareId()].GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
-			back++
-		}
 	}
-	if back == len(parts) && s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED {
+	missing := func(m *tarnv1.Share) bool { return m.GetStatus() != tarnv1.Status_STATUS_AVAILABLE }
+	if err == nil && !slices.ContainsFunc(slices.Collect(maps.Values(parts)), missing) && s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED {
 		p = progress{done: true, text: "served"}
 	} else if s.GetFencing().GetRecoveringFrom() == "" && p.text == "receives" {
 		p.text = "has arrived, and is being mounted"
