@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"tarn/docs"
 )
 
 // guidePages are the pages of the manual whose blocks marked sh TestInstall runs.
@@ -24,16 +26,19 @@ type guide struct {
 }
 
 func readGuide(t *testing.T) *guide {
-	var pages []byte
+	var pages string
 	for _, name := range guidePages {
 		page, err := os.ReadFile(filepath.Join(tree, name))
 		if err != nil {
 			t.Fatal(err)
 		}
-		pages = append(pages, page...)
+		pages += string(page)
+	}
+	for _, runbook := range docs.Runbooks() { // TestRunbooks runs that part of a page
+		pages = strings.Replace(pages, runbook, "", 1)
 	}
 	g := &guide{ran: map[string]bool{}}
-	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(string(pages), -1) {
+	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(pages, -1) {
 		for line := range strings.Lines(block[1]) {
 			g.ran[strings.TrimSpace(line)] = false
 		}
