@@ -17,7 +17,11 @@ import (
 )
 
 // guidePages are the pages of the manual whose blocks marked sh TestInstall runs.
-var guidePages = []string{"docs/start/two-servers.md", "docs/start/from-syncoid.md", "docs/start/install.md", "docs/operate/servers.md", "docs/start/uninstall.md", "docs/use/programs.md", "docs/use/datasets.md", "docs/use/offsite.md"}
+var guidePages = []string{
+	"docs/start/two-servers.md", "docs/start/from-syncoid.md", "docs/start/install.md", "docs/start/uninstall.md",
+	"docs/use/datasets.md", "docs/use/second-pool.md", "docs/use/offsite.md", "docs/use/programs.md",
+	"docs/operate/servers.md",
+}
 
 // guide has the commands of guidePages, and whether each was run.
 type guide struct {
