@@ -87,7 +87,7 @@ func servers(row, test string) suite {
 var (
 	// kernelOnly need the kernel's ZFS or NFS, and so a row of test/vm/suites.
 	kernelOnly = []string{
-		"TestKernel", "TestKernelNFS.*", "TestKernelTree.*", "TestKernelOffsite", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
+		"TestKernel", "TestKernelNFS.*", "TestKernelTree.*", "TestKernelOffsite", "TestKernelFiles", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
 		"TestClientsOfOthersKeepAShareInUse", "TestWatchdogsDriver", "TestIdlePoolsAreNotWritten", "TestEncryptedSharesOnZFS",
 		"TestRawStreamsReturn", "TestChangedKeyTravels", "TestZSuspendedPool",
 	}
@@ -120,6 +120,7 @@ var needs = map[string]string{
 	"agent/tree":              "agent install chaos-tree kernel-trees kernel-tree-helpers",
 	"cmd":                     "race e2e",
 	"cmd/tarn/install":        "race install",
+	"cmd/tarn/past":           "race install kernel-file",
 	"cmd/tarn/local":          "race install",
 	"controlplane":            "race e2e",
 	"controlplane/consensus":  "race e2e chaos",

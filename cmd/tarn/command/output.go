@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -105,3 +107,29 @@ var (
 	ShortDuration  = display.ShortDuration
 	Plural         = display.Plural
 )
+
+// SomeOf lists the first few of many names.
+func SomeOf(names []string) string {
+	const shown = 5
+	text := Printable(strings.Join(names[:min(len(names), shown)], ", "))
+	if len(names) > shown {
+		text += fmt.Sprintf(" and %d more", len(names)-shown)
+	}
+	return text
+}
+
+// FileWord returns a path as one word that a shell reads back and a terminal shows, whichever bytes it has.
+func FileWord(path string) string {
+	if utf8.ValidString(path) && Printable(path) == path {
+		return display.ShellWord(path)
+	}
+	var b strings.Builder
+	for _, c := range []byte(path) {
+		if c < ' ' || c > '~' || c == '\\' || c == '\'' {
+			fmt.Fprintf(&b, `\x%02x`, c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return "$'" + b.String() + "'"
+}

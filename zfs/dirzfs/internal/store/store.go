@@ -78,6 +78,11 @@ func Open(db *bolt.DB, dir string, limit int64) (*Store, error) {
 	return s, err
 }
 
+// ReadOnly returns a store of which only Object and Chunk may be called. It leaves the packs in dir as they are.
+func ReadOnly(db *bolt.DB, dir string) *Store {
+	return &Store{db: db, packs: &packs{dir: filepath.Join(dir, "packs")}}
+}
+
 // Used returns the total size of the live chunks.
 func (s *Store) Used() int64 { return s.used.Load() }
 

@@ -1,0 +1,186 @@
+package past
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// blockSize is ZFS's default size of a record. A block of zeros becomes a hole.
+const blockSize = 128 << 10
+
+var zeros = make([]byte, blockSize)
+
+func (c *copier) copyFile(ctx context.Context, source entry, from string, into *os.File, name string) (err error) {
+	in, err := openIn(source.dir, source.name, unix.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	defer in.Close() //nolint:errcheck // read only
+	out, err := openIn(into, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
+	if err != nil {
+		return err
+	}
+	if err = c.copyContent(ctx, in, out, source.Size); err == nil {
+		err = c.setAttributes(source, from, out)
+	}
+	if err = cmp.Or(err, out.Close()); err != nil {
+		_ = unix.Unlinkat(fd(into), name, 0) // the restore may go on without this file
+	}
+	return err
+}
+
+func (c *copier) copyContent(ctx context.Context, in, out *os.File, size int64) error {
+	buf := make([]byte, min(size, blockSize))
+	for at := int64(0); at < size; {
+		block := buf[:min(size-at, blockSize)]
+		if _, err := in.ReadAt(block, at); cmp.Or(err, ctx.Err()) != nil {
+			return cmp.Or(err, ctx.Err())
+		}
+		next := at + int64(len(block))
+		if bytes.Equal(block, zeros[:len(block)]) {
+			next = nextData(in, next, size)
+		} else if _, err := out.WriteAt(block, at); err != nil {
+			return err
+		}
+		c.Progress.Bytes.Add(next - at)
+		at = next
+	}
+	return out.Truncate(size)
+}
+
+// nextData returns the first offset from at on that is in no hole, as far as the file system tells.
+func nextData(f *os.File, at, size int64) int64 {
+	switch data, err := f.Seek(at, unix.SEEK_DATA); {
+	case errors.Is(err, unix.ENXIO) || errors.Is(err, io.EOF):
+		return size
+	case err != nil:
+		return at
+	default:
+		return data
+	}
+}
+
+// copySpecial copies a symbolic link, a device, a pipe or a socket.
+func (c *copier) copySpecial(source entry, from string, into *os.File, name string) (err error) {
+	if source.kind() != unix.S_IFLNK {
+		err = unix.Mknodat(fd(into), name, source.kind()|0o600, int(source.Rdev))
+	} else if target, unread := source.readlink(); unread != nil {
+		err = unread
+	} else {
+		err = unix.Symlinkat(target, fd(into), name)
+	}
+	if err != nil {
+		return err
+	}
+	made, err := openIn(into, name, unix.O_PATH)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(c.setAttributes(source, from, made), made.Close())
+}
+
+// setAttributes gives an open entry the owner, extended attributes, mode and times of source, as far as the caller may.
+func (c *copier) setAttributes(source entry, from string, made *os.File) error {
+	path, mode := procPath(made), source.Mode&0o7777
+	if source.dir == nil {
+		return unix.Chmod(path, mode)
+	}
+	lost := unix.Fchownat(fd(made), "", int(source.Uid), int(source.Gid), unix.AT_EMPTY_PATH)
+	if lost != nil {
+		_ = unix.Fchownat(fd(made), "", -1, int(source.Gid), unix.AT_EMPTY_PATH) // the group alone may be allowed
+		mode &^= unix.S_ISUID | unix.S_ISGID
+	}
+	if source.kind() != unix.S_IFLNK {
+		lost = errors.Join(lost, copyXattrs(procPath(source.dir)+"/"+source.name, path), unix.Chmod(path, mode))
+	}
+	lost = errors.Join(lost, unix.UtimesNano(path, []unix.Timespec{source.Atim, source.Mtim}))
+	if errors.Is(lost, unix.ENOSPC) || errors.Is(lost, unix.EDQUOT) || errors.Is(lost, unix.EIO) {
+		return lost
+	}
+	if lost != nil {
+		c.Stripped = append(c.Stripped, from)
+	}
+	return nil
+}
+
+// posixACLs are the attributes that a new entry inherits from its directory.
+var posixACLs = []string{"system.posix_acl_access", "system.posix_acl_default"}
+
+// copyXattrs copies the extended attributes. Those include the ACLs, which come last, since they may end the right to write.
+func copyXattrs(from, to string) (lost error) {
+	list, err := readXattr(func(buf []byte) (int, error) { return unix.Llistxattr(from, buf) })
+	if err != nil && !errors.Is(err, unix.ENOTSUP) {
+		return err
+	}
+	names := strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+	for _, name := range posixACLs {
+		_ = unix.Removexattr(to, name) // it fails if there is none
+	}
+	isACL := func(name string) bool { return strings.HasPrefix(name, "system.") }
+	for _, name := range append(slices.DeleteFunc(slices.Clone(names), isACL), slices.DeleteFunc(names, func(n string) bool { return !isACL(n) })...) {
+		value, err := readXattr(func(buf []byte) (int, error) { return unix.Lgetxattr(from, name, buf) })
+		if err == nil {
+			err = unix.Setxattr(to, name, value, 0)
+		}
+		if !errors.Is(err, unix.ENODATA) {
+			lost = errors.Join(lost, err)
+		}
+	}
+	return lost
+}
+
+// readXattr calls read once for the size, and once for the data.
+func readXattr(read func([]byte) (int, error)) ([]byte, error) {
+	size, err := read(nil)
+	if err != nil || size == 0 {
+		return nil, err
+	}
+	buf := make([]byte, size)
+	size, err = read(buf)
+	return buf[:max(size, 0)], err
+}
+
+// flush writes a new entry, and all below it, to disk. It does nothing if the entry's mode keeps the caller out.
+func flush(dir *os.File, name string, like entry) error {
+	if like.kind() != unix.S_IFREG && !like.isDir() {
+		return nil
+	}
+	f, err := openIn(dir, name, unix.O_RDONLY|unix.O_NONBLOCK)
+	if errors.Is(err, unix.EACCES) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if like.isDir() {
+		return cmp.Or(unix.Syncfs(fd(f)), f.Close())
+	}
+	return cmp.Or(f.Sync(), f.Close())
+}
+
+// rename gives an entry of dir another name. Without replace it fails if that is taken.
+func rename(dir *os.File, from, to string, isDir, replace bool) error {
+	if replace {
+		return unix.Renameat(fd(dir), from, fd(dir), to)
+	}
+	err := unix.Renameat2(fd(dir), from, fd(dir), to, unix.RENAME_NOREPLACE)
+	if !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOSYS) {
+		return err
+	}
+	// NFS and OpenZFS before 2.2 lack the flag. A directory can replace only an empty one.
+	if isDir {
+		return unix.Renameat(fd(dir), from, fd(dir), to)
+	}
+	if err := unix.Linkat(fd(dir), from, fd(dir), to, 0); err != nil {
+		return err
+	}
+	return unix.Unlinkat(fd(dir), from, 0)
+}

@@ -1,0 +1,186 @@
+package past
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"tarn/agent/naming"
+	"tarn/cmd/tarn/command"
+	"tarn/cmd/tarn/install"
+	"tarn/internal/mounts"
+	"tarn/zfs"
+)
+
+// replicas are the datasets of one share on this machine, such as the active one and a local copy, the mounted ones
+// first. A dataset that is no share, or is a divergent copy, stands alone.
+type replicas []zfs.Dataset
+
+func isShare(d zfs.Dataset) bool     { return d.Local(naming.MarkShare) != "" }
+func isDivergent(d zfs.Dataset) bool { return d.Local(naming.MarkSince) != "" }
+
+// dirOf returns the directory at which a dataset is mounted, or would be.
+func dirOf(d zfs.Dataset) string {
+	if isDivergent(d) && !d.Mounted {
+		return "/" + d.Name
+	}
+	if d.Mountpoint == "" && d.Mounted {
+		return cmp.Or(append(zfs.MountedAt(d.Name), "/"+d.Name)...)
+	}
+	return cmp.Or(d.Mountpoint, "/"+d.Name)
+}
+
+// fromDatasets takes the states from the datasets of all imported pools. It finds none on a machine without ZFS. It
+// returns the paths of all shares.
+func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths map[string]string) (shares []string, err error) {
+	host, all, err := t.listDatasets(ctx)
+	byDir := placeDatasets(all, copyPaths)
+	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
+		if isShare(byDir[dir][0]) && !isDivergent(byDir[dir][0]) {
+			shares = append(shares, dir)
+		}
+	}
+	own := ownDir(byDir, t.Path, mount)
+	maps.DeleteFunc(byDir, func(dir string, _ replicas) bool { return dir != own && !within(t.Path, dir) })
+	if err != nil || len(byDir) == 0 {
+		return shares, err
+	}
+	if t.below, err = t.readDatasets(ctx, host, byDir); err != nil {
+		return nil, err
+	}
+	t.own = cmp.Or(t.below[own], &fileSystem{dir: t.Path})
+	delete(t.below, own)
+	maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return len(f.states) == 0 && f.unreadable == nil })
+	switch {
+	case len(t.own.states) > 0 || t.own.unreadable != nil:
+	case len(t.below) > 0: // a container
+		t.own.live = slices.ContainsFunc(slices.Collect(maps.Values(t.below)), func(f *fileSystem) bool { return f.live })
+	case own != "" && isShare(byDir[own][0]):
+		t.own.unreadable = noSnapshots(own)
+	default:
+		return nil, noStates(t.Path, mounts.Mount{}, shares)
+	}
+	return shares, nil
+}
+
+func (t *Tree) listDatasets(ctx context.Context) (host *zfs.Host, all []zfs.Dataset, err error) {
+	pools, denied := install.ImportedPools(ctx)
+	pools = slices.DeleteFunc(pools, func(name string) bool { return denied != nil || zfs.ValidateComponent(name) != nil })
+	if len(pools) == 0 { // without the tools or the right to run them, .zfs/snapshot is left
+		return nil, nil, nil
+	}
+	if host, err = zfs.New(zfs.Config{Pools: pools, UserProperties: []string{naming.MarkShare, naming.MarkSince}}); err != nil {
+		return nil, nil, err
+	}
+	for _, pool := range pools {
+		list, _ := host.Datasets(ctx, pool) // a broken pool must not hide the copy on another
+		all = append(all, list...)
+	}
+	removeLeftClones(ctx, host, all)
+	return host, all, ctx.Err()
+}
+
+// placeDatasets returns the shares and the other mounted datasets by each of their paths.
+func placeDatasets(all []zfs.Dataset, copyPaths map[string]string) map[string]replicas {
+	rank := func(d zfs.Dataset) []int64 {
+		flag := map[bool]int64{true: -1}
+		return []int64{flag[isShare(d)], flag[d.Mounted], flag[!d.ReadOnly], -int64(d.CreateTXG)}
+	}
+	slices.SortStableFunc(all, func(a, b zfs.Dataset) int { return slices.Compare(rank(a), rank(b)) })
+	key := func(d zfs.Dataset) string {
+		if isDivergent(d) {
+			return d.Name
+		}
+		return cmp.Or(d.Local(naming.MarkShare), d.Name)
+	}
+	byKey, byDir := map[string]replicas{}, map[string]replicas{}
+	for _, d := range all {
+		byKey[key(d)] = append(byKey[key(d)], d)
+	}
+	for _, d := range all {
+		for _, dir := range []string{copyPaths[d.Name], dirOf(d)} {
+			if filepath.IsAbs(dir) && byDir[filepath.Clean(dir)] == nil && (isShare(d) || d.Mounted) {
+				byDir[filepath.Clean(dir)] = byKey[key(d)]
+			}
+		}
+	}
+	return byDir
+}
+
+// ownDir returns the deepest directory of byDir that has path, or "" if another file system is mounted between them.
+func ownDir(byDir map[string]replicas, path string, mount mounts.Mount) string {
+	for _, dir := range ancestors(path) {
+		if set := byDir[dir]; set != nil && (within(mount.Dir, dir) || !set[0].Mounted) {
+			return dir
+		}
+	}
+	return ""
+}
+
+// atOnce is how many datasets or states are read at the same time.
+const atOnce = 8
+
+func (t *Tree) readDatasets(ctx context.Context, host *zfs.Host, byDir map[string]replicas) (map[string]*fileSystem, error) {
+	all := map[string]*fileSystem{}
+	var g errgroup.Group
+	g.SetLimit(8 * atOnce) // the host joins these listings into few commands
+	for dir, set := range byDir {
+		f := &fileSystem{dir: dir, live: set[0].Mounted && !set[0].ReadOnly && dirOf(set[0]) == dir}
+		all[dir] = f
+		g.Go(func() error { return t.readStates(ctx, host, f, set) })
+	}
+	return all, g.Wait()
+}
+
+// readStates gives f the snapshots of those datasets that the caller can read.
+func (t *Tree) readStates(ctx context.Context, host *zfs.Host, f *fileSystem, set replicas) error {
+	seen := map[zfs.GUID]bool{}
+	for _, d := range set {
+		versions, err := host.Versions(ctx, d.Name)
+		snapshots := zfs.History(versions).Snapshots()
+		if err == nil && len(snapshots) > 0 {
+			err = obstacle(d)
+		}
+		if err != nil {
+			f.unreadable = cmp.Or(f.unreadable, err)
+			continue
+		}
+		for _, v := range snapshots {
+			if !seen[v.GUID] {
+				f.states = append(f.states, &State{Name: v.Name, Time: v.Creation, exact: true,
+					mount: func(ctx context.Context) (*os.File, error) { return t.mountSnapshot(ctx, host, d, v) }})
+			}
+			seen[v.GUID] = true
+		}
+	}
+	if slices.SortStableFunc(f.states, func(a, b *State) int { return a.Time.Compare(b.Time) }); len(f.states) > 0 {
+		f.unreadable = nil
+	}
+	return ctx.Err()
+}
+
+// obstacle says why the caller cannot read the snapshots of a dataset, or is nil.
+func obstacle(d zfs.Dataset) error {
+	switch {
+	case d.Encrypted && !d.KeyLoaded:
+		load := "zfs load-key "
+		if d.KeyLocation != "prompt" {
+			load += "-L file:///PATH/OF/KEY "
+		}
+		return command.Fail(command.ExitRefused, "the dataset %s is encrypted, and its key is not loaded", d.Name).Next("%s", load+command.FileWord(d.EncryptionRoot))
+	case os.Geteuid() == 0:
+		return nil
+	case !d.Mounted:
+		return needsRoot(fmt.Sprintf("the dataset %s is not mounted", d.Name))
+	}
+	if !hasControlDir(d) {
+		return needsRoot(fmt.Sprintf("you can reach no .zfs/snapshot of the dataset %s", d.Name))
+	}
+	return nil
+}

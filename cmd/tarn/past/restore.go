@@ -1,0 +1,313 @@
+package past
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/cmd/tarn/command"
+)
+
+// TempPrefix begins the name that a file or a directory has until it is complete.
+const TempPrefix = ".tarn-restore-"
+
+// Result says what a restore has done.
+type Result struct {
+	// Target is the path of the restored file or directory.
+	Target string
+	Dir    bool
+	// Files counts the entries that were written, and Bytes their content.
+	Files, Bytes int64
+	// Kept has the existing entries that differ from the state, and were left as they are.
+	Kept []string
+	// Stripped has the entries whose owner, ACL or extended attributes could not be set.
+	Stripped []string
+	// Unread has an error for each entry that the caller may not read or make.
+	Unread []error
+}
+
+// copier is one restore.
+type copier struct {
+	*Tree
+	Result
+	moment    Moment
+	overwrite bool
+	// links has the first copy of each inode that has several names.
+	links map[[2]uint64]*place
+	// base is the existing directory in which the restore begins.
+	base *os.File
+}
+
+// place is a name below copier.base.
+type place struct {
+	parent *place
+	name   string
+	// hidden means that it is, or lies in, an entry that still has its temporary name.
+	hidden bool
+}
+
+// Restore copies the path, as of a moment, to target, or else to its own place. An existing directory gets the entries
+// that it lacks. With overwrite the files that differ are replaced. Nothing is ever deleted.
+func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite bool) (_ Result, err error) {
+	c := &copier{Tree: t, moment: m, overwrite: overwrite, links: map[[2]uint64]*place{}}
+	if c.Target, err = t.targetOf(target); err != nil {
+		return c.Result, err
+	}
+	source, err := c.source(ctx, t.Path)
+	if c.Dir = source.isDir(); err == nil && c.Dir {
+		err = t.findBelow(ctx, math.MaxInt)
+	}
+	if err != nil {
+		return c.Result, err
+	}
+	err = c.begin(ctx, source)
+	c.Bytes = t.Progress.Bytes.Load()
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		err = command.Fail(command.ExitFailure, "there is no room for %s: %w", command.FileWord(c.Target), err).Next("free space or raise the quota, or name another disk with --to")
+	}
+	return c.Result, err
+}
+
+// targetOf returns the path to write. As with cp, an existing directory means an entry in it.
+func (t *Tree) targetOf(asked string) (string, error) {
+	target, err := resolve(cmp.Or(asked, t.Path), asked != "")
+	if err != nil {
+		return "", err
+	}
+	e, missing, _ := t.onDisk(target) // begin reports the error
+	if missing && strings.HasSuffix(asked, "/") {
+		return "", noDirectory(target)
+	}
+	if target != t.Path && !missing && e.isDir() {
+		target = filepath.Join(target, filepath.Base(t.Path))
+	}
+	if target == t.Path && !t.own.live {
+		return "", command.Usage("this machine has only a copy of %s, which cannot be written", command.FileWord(t.Path)).Next("give --to with another place, as in --to /var/tmp")
+	}
+	return target, nil
+}
+
+func noDirectory(dir string) error {
+	return command.Fail(command.ExitNotFound, "there is no directory %s", command.Printable(dir)).Next("mkdir -p %s", command.FileWord(dir))
+}
+
+// source returns the entry at a path that is, or lies above, the tree's.
+func (c *copier) source(ctx context.Context, path string) (e entry, err error) {
+	missing := true
+	if c.moment.State != nil {
+		e, missing, err = c.lookUp(ctx, c.own, c.moment.State, path)
+	}
+	switch {
+	case err != nil || !missing:
+		return e, err
+	case len(c.memberNames(path)) > 0:
+		return plainDir(), nil
+	}
+	return e, command.Fail(command.ExitNotFound, "%s did not exist at that time", command.FileWord(path)).Next("`tarn file history %s` shows when it did", command.FileWord(path))
+}
+
+// plainDir stands for a directory that no state has, but that leads to a member.
+func plainDir() entry { return entry{Stat_t: unix.Stat_t{Mode: unix.S_IFDIR | 0o755}} }
+
+// begin restores source into the target's directory. In its own place, it also restores the missing directories above it.
+func (c *copier) begin(ctx context.Context, source entry) error {
+	from, name := c.Path, filepath.Base(c.Target)
+	parent, missing, err := c.onDisk(filepath.Dir(c.Target))
+	switch {
+	case err != nil:
+		return err
+	case !parent.isDir():
+		return command.Fail(command.ExitRefused, "%s is no directory, but a file or another user's symbolic link", command.Printable(parent.path())).Next("name another place with --to")
+	case missing && c.Target != c.Path:
+		return noDirectory(filepath.Dir(c.Target))
+	case missing:
+		name = below(parent.path(), c.Path)[0]
+		from = filepath.Join(parent.path(), name)
+		if source, err = c.source(ctx, from); err != nil {
+			return err
+		}
+	}
+	if c.base, err = openDir(parent.dir, parent.name); err != nil {
+		return err
+	}
+	defer c.base.Close() //nolint:errcheck // it was only looked at
+	return c.put(ctx, source, from, c.base, &place{name: name})
+}
+
+// put restores source, which had the path from, at a place in the directory into.
+func (c *copier) put(ctx context.Context, source entry, from string, into *os.File, at *place) error {
+	if at.hidden {
+		return c.create(ctx, source, from, into, at)
+	}
+	old, err := statIn(into, at.name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return c.stage(ctx, source, from, into, at, false)
+	case err != nil:
+		return err
+	case old.isDir() && source.isDir():
+		return c.fill(ctx, source, from, into, at, c.overwrite)
+	case same(source, old):
+		return nil
+	case c.overwrite && !old.isDir() && !source.isDir():
+		return c.stage(ctx, source, from, into, at, true)
+	}
+	c.Kept = append(c.Kept, old.path())
+	return nil
+}
+
+// stage creates an entry under a temporary name, and renames it when it is complete and on disk.
+func (c *copier) stage(ctx context.Context, source entry, from string, into *os.File, at *place, replace bool) error {
+	name, files := at.name, c.Files
+	at.name, at.hidden = TempPrefix+rand.Text()[:10], true
+	err := c.create(ctx, source, from, into, at)
+	if err == nil {
+		err = flush(into, at.name, source)
+	}
+	if err == nil {
+		err = rename(into, at.name, name, source.isDir(), replace)
+	}
+	if err != nil {
+		if _, gone := statIn(into, at.name); gone == nil {
+			err = errors.Join(err, removeAll(into, at.name))
+		}
+		c.Files = files
+		return &fs.PathError{Op: "restore", Path: filepath.Join(into.Name(), name), Err: cause(err)}
+	}
+	at.name, at.hidden = name, false
+	return nil
+}
+
+// create makes a new entry like source.
+func (c *copier) create(ctx context.Context, source entry, from string, into *os.File, at *place) (err error) {
+	inode := [2]uint64{source.Dev, source.Ino}
+	if first := c.links[inode]; first != nil && c.link(first, into, at.name) == nil {
+		c.count()
+		return nil
+	}
+	switch source.kind() {
+	case unix.S_IFDIR:
+		if err = unix.Mkdirat(fd(into), at.name, 0o700); err == nil {
+			err = c.fill(ctx, source, from, into, at, true)
+		}
+	case unix.S_IFREG:
+		err = c.copyFile(ctx, source, from, into, at.name)
+	default:
+		err = c.copySpecial(source, from, into, at.name)
+	}
+	if err == nil && source.Nlink > 1 && !source.isDir() {
+		c.links[inode] = at
+	}
+	if err == nil {
+		c.count()
+	}
+	return err
+}
+
+func (c *copier) count() {
+	c.Files++
+	c.Progress.Files.Add(1)
+}
+
+// link gives the entry at first another name.
+func (c *copier) link(first *place, into *os.File, name string) error {
+	var way []string
+	for p := first.parent; p != nil; p = p.parent {
+		way = append(way, p.name)
+	}
+	dir := c.base
+	for _, step := range slices.Backward(way) {
+		next, err := openDir(dir, step)
+		if err != nil {
+			return err
+		}
+		defer next.Close() //nolint:errcheck // it was only looked at
+		dir = next
+	}
+	return unix.Linkat(fd(dir), first.name, fd(into), name, 0)
+}
+
+// fill restores the entries of the directory source in an existing one, and with attributes also its owner, mode and times.
+func (c *copier) fill(ctx context.Context, source entry, from string, into *os.File, at *place, attributes bool) error {
+	dir, names, err := c.entriesOf(source, from)
+	if err != nil {
+		return err
+	}
+	defer dir.Close() //nolint:errcheck // read only, and may be nil
+	target, err := openDir(into, at.name)
+	if err != nil {
+		return err
+	}
+	defer target.Close() //nolint:errcheck // it was only looked at
+	for _, name := range names {
+		if err := c.putChild(ctx, dir, filepath.Join(from, name), target, &place{at, name, at.hidden}); err != nil {
+			return err
+		}
+	}
+	if attributes {
+		return c.setAttributes(source, from, target)
+	}
+	return nil
+}
+
+// entriesOf opens a directory, unless it is a plainDir, and returns the names to restore in it.
+func (c *copier) entriesOf(source entry, from string) (dir *os.File, names []string, err error) {
+	switch {
+	case source.dir == nil:
+	case !within(c.Path, from):
+		dir, err = openDir(source.dir, source.name)
+		return dir, below(from, c.Path)[:1], err
+	default:
+		dir, names, err = source.list()
+	}
+	return dir, slices.Compact(slices.Sorted(slices.Values(append(names, c.memberNames(from)...)))), err
+}
+
+// memberNames returns the names in a directory that lead to members which have a state at the moment.
+func (c *copier) memberNames(dir string) (names []string) {
+	for top, f := range c.below {
+		if top != dir && within(dir, top) && (f.stateAt(c.moment.Time) != nil || f.unreadable != nil) {
+			names = append(names, below(dir, top)[0])
+		}
+	}
+	return names
+}
+
+// putChild restores one entry of dir, or the member that is mounted on it. It goes on without one that is closed to the caller.
+func (c *copier) putChild(ctx context.Context, dir *os.File, from string, into *os.File, at *place) (err error) {
+	source := plainDir()
+	if f := c.below[from]; f != nil && (f.stateAt(c.moment.Time) != nil || f.unreadable != nil) {
+		if err = f.unreadable; err == nil {
+			source, _, err = c.lookUp(ctx, f, f.stateAt(c.moment.Time), from)
+		}
+	} else if dir != nil {
+		if source, err = statIn(dir, at.name); errors.Is(err, fs.ErrNotExist) && len(c.memberNames(from)) > 0 {
+			source, err = plainDir(), nil
+		}
+	}
+	if err = cmp.Or(err, ctx.Err()); err == nil {
+		err = c.put(ctx, source, from, into, at)
+	}
+	if _, refused := errors.AsType[*command.Failure](err); refused || errors.Is(err, fs.ErrPermission) {
+		c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: from, Err: cause(err)})
+		return nil
+	}
+	return err
+}
+
+// cause returns an error without the paths of temporary entries and mounts.
+func cause(err error) error {
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
+		return errno
+	}
+	return err
+}

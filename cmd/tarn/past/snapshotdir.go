@@ -1,0 +1,124 @@
+package past
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/agent/naming"
+	"tarn/cmd/tarn/command"
+	"tarn/internal/mounts"
+)
+
+// controlDir is at the top of each file system of the kernel's ZFS, and has its snapshots.
+const controlDir = ".zfs"
+
+// mountOf returns the mount in which a path lies.
+func mountOf(path string) (mounts.Mount, error) {
+	table, err := mounts.Read()
+	for _, dir := range ancestors(path) {
+		if m, ok := table.At(dir); ok {
+			return m, nil
+		}
+	}
+	return mounts.Mount{}, err
+}
+
+// fromSnapshotDir takes the states from the nearest .zfs/snapshot at or above the path, if there is one.
+func (t *Tree) fromSnapshotDir() (err error) {
+	for _, dir := range ancestors(t.Path) {
+		if t.own, err = t.readSnapshotDir(dir); t.own != nil || err != nil {
+			t.findBelow = t.findSnapshotDirs
+			return err
+		}
+	}
+	return nil
+}
+
+// readSnapshotDir returns the file system whose top is dir, or nil.
+func (t *Tree) readSnapshotDir(dir string) (*fileSystem, error) {
+	e, missing, err := t.onDisk(filepath.Join(dir, controlDir, "snapshot"))
+	if missing || err != nil || !e.isDir() {
+		return nil, err
+	}
+	open, names, err := e.list()
+	if err != nil {
+		return nil, err
+	}
+	t.atClose(open.Close)
+	f := &fileSystem{dir: dir, live: !errors.Is(unix.Access(dir, unix.W_OK), unix.EROFS)}
+	for _, name := range names {
+		f.states = append(f.states, &State{Name: name, Time: timeInName(name), exact: naming.HasTime(name),
+			mount: func(context.Context) (*os.File, error) { return openDir(open, name) }})
+	}
+	slices.SortStableFunc(f.states, func(a, b *State) int { return a.Time.Compare(b.Time) })
+	if len(names) == 0 {
+		f.unreadable = noSnapshots(dir)
+	}
+	return f, nil
+}
+
+// findSnapshotDirs looks for members among the present directories below the path. NFS lists no mount before it is entered.
+func (t *Tree) findSnapshotDirs(ctx context.Context, depth int) error {
+	return filepath.WalkDir(t.Path, func(dir string, d fs.DirEntry, err error) error {
+		if err != nil || !d.IsDir() || dir == t.Path {
+			return ctx.Err() // a directory that is gone or closed has no member
+		}
+		if d.Name() == controlDir {
+			return fs.SkipDir
+		}
+		if _, err := os.Lstat(filepath.Join(dir, controlDir)); err == nil && t.below[dir] == nil {
+			if f, _ := t.readSnapshotDir(dir); f != nil {
+				t.below[dir] = f
+			}
+		}
+		if len(below(t.Path, dir)) == depth {
+			return fs.SkipDir
+		}
+		return nil
+	})
+}
+
+// stamp matches the time in the names that tarn, sanoid, zrepl and zfs-auto-snapshot give. They use UTC by default.
+var stamp = regexp.MustCompile(`[._-](\d{4})-?(\d\d)-?(\d\d)[T_-](\d\d)[:-]?(\d\d)(?:[:-]?(\d\d))?`)
+
+// timeInName returns the time in the name of a snapshot, or zero.
+func timeInName(name string) time.Time {
+	parts := stamp.FindStringSubmatch(name)
+	if parts == nil || strings.HasPrefix(name, naming.UserPrefix) || strings.HasPrefix(name, naming.RetiredPrefix) {
+		return time.Time{}
+	}
+	at, _ := time.Parse("20060102150405", (strings.Join(parts[1:], "") + "00")[:14])
+	return at
+}
+
+func noSnapshots(dir string) error {
+	return command.Fail(command.ExitNotFound, "the file system at %s has no snapshots", command.Printable(dir)).
+		Next("`tarn replicate` makes a dataset a share with a history; a share gets one with `tarn share set SHARE --keep POLICY`")
+}
+
+// noStates explains why a path has no states. copies are the paths of the shares that this machine has.
+func noStates(path string, m mounts.Mount, copies []string) error {
+	switch server, exported, _ := strings.Cut(m.Source, ":/"); {
+	case strings.HasPrefix(m.Type, "nfs"):
+		return command.Fail(command.ExitRefused, "the NFS server %s shows no .zfs/snapshot at or above %s", command.Printable(server), command.FileWord(path)).
+			Next("run the command as root on the server, with the path that the file has there: tarn file history %s", command.FileWord(filepath.Join("/", exported, strings.TrimPrefix(path, m.Dir))))
+	case m.Type == "fuse.zfs":
+		return needsRoot("zfs-fuse has no .zfs/snapshot")
+	case len(copies) > 0:
+		return command.Fail(command.ExitNotFound, "%s is on no share", command.FileWord(path)).Next("this machine has the shares at %s", command.SomeOf(copies))
+	}
+	return command.Fail(command.ExitNotFound, "%s is on no share", command.FileWord(path)).Next("run the command on a server of the share, or on an NFS client; `tarn list` shows the shares")
+}
+
+func needsRoot(why string) error {
+	return command.Fail(command.ExitNotAllowed, "%s, so only root can read the states", why).Next("repeat the command with sudo")
+}
