@@ -76,7 +76,7 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 		if heard {
 			f.since = timestampOrNil(seen.At)
 		}
-		t.addProblem(f, "host %s is down: its agent has stopped reporting. Start the agent. If the host is lost for good, run `tarn host replace %[1]s --by HOST` or `tarn host drain %[1]s`.", name)
+		t.addProblem(f, "host %s is down: its agent has stopped reporting. Start the agent. If the host is lost for good, run `tarn host replace %[1]s --to HOST` or `tarn host drain %[1]s`.", name)
 		return
 	}
 	t.out.HostsUp++

@@ -66,6 +66,13 @@ func IsSealed(f io.ReaderAt) bool {
 	return err == nil && string(head) == sealedMagic
 }
 
+// IsBackup reports whether a file begins like a backup, sealed or not.
+func IsBackup(f io.ReaderAt) bool {
+	head := make([]byte, len(magic))
+	_, err := f.ReadAt(head, 0)
+	return err == nil && string(head) == magic || IsSealed(f)
+}
+
 // Unseal writes the backup that a sealed one contains.
 func Unseal(w io.Writer, secret []byte, r io.Reader) error {
 	head := make([]byte, len(sealedMagic)+saltSize)

@@ -64,6 +64,7 @@ func TestKernelTree(t *testing.T) {
 	}
 	sh("touch /srv/a/safe/heir/secret")
 	crosses()
+	s.restoresFiles(sh, clients)
 	p := programs{"member": s.program("", "vers=4.2", address+":/users/ann/mail", "append")}
 	s.tarn("group promote users --to agent2 --wait")
 	p.judge(s, "planned", false)
@@ -75,6 +76,21 @@ func TestKernelTree(t *testing.T) {
 	crosses()
 	sh("test $(grep -c more /srv/a/ann/mail/remote) = 6; test -e /srv/a/ann/mail/new; grep safe /srv/a/safe/file; grep ' /srv/a/safe/heir ' /proc/mounts")
 	s.revertsTree(sh)
+}
+
+// restoresFiles gets files of the members back on each NFS client, and from the copy, which is not mounted.
+func (s *site) restoresFiles(sh func(string), clients []string) {
+	for _, dir := range clients {
+		sh("cd " + dir + "/ann/mail; mkdir lost; echo draft >lost/file; chown 1234 lost/file; ln lost/file lost/link; sync lost/file")
+		s.tarn("replica resync users/agent2 --wait")
+		sh("rm -r " + dir + "/ann/mail/lost")
+		s.says("file history "+dir+"/ann/mail", "deleted +lost")
+		s.tarn("file restore " + dir + "/ann/mail/lost")
+		s.tarn("file restore " + dir + "/ann --at now --to /tmp/ann")
+		sh("cd /srv/a/ann/mail/lost; grep draft link; test $(stat -c %u.%h file) = 1234.2; grep last /tmp/ann/mail/file; rm -r /tmp/ann $PWD")
+	}
+	s.tarn("file restore /srv/b/users/ann --to /tmp/ann")
+	sh("grep last /tmp/ann/mail/file; grep bob /tmp/ann/rob/file")
 }
 
 // revertsTree takes the whole tree back to a snapshot, and then moves it by force.

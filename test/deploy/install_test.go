@@ -22,7 +22,7 @@ func TestInstall(t *testing.T) {
 	g, deb := readGuide(t), debs(t, "1.0")[0]
 	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees,
 		"history": keptHistory, "leaving": leaving}
-	fresh := map[string]func(*site){"offsite": offsite, "from syncoid": fromSyncoid, "new disks": newDisks, "second pool": secondPool, "seeded disk": seededDisk}
+	fresh := map[string]func(*site){"offsite": offsite, "from syncoid": fromSyncoid, "new disks": newDisks, "second pool": secondPool, "seeded disk": seededDisk, "readme": readme}
 	told := make(chan bool, len(stories)+len(fresh))
 	t.Cleanup(func() {
 		for command, ran := range g.ran {
@@ -69,6 +69,7 @@ func (s *site) twoServers() (s1, s2 *server) {
 	s.says(s1.types("tarn replicate tank/home --to s2 --allow 192.0.2.0/24"), "tank/backup on s2 becomes its copy", "no quota")
 	s1.sh(`test -z "$(zfs get -rHp -o value quota,refquota tank/home | grep '[1-9]')"; zfs list -t snapshot | grep @cron`)
 	s.client.sh(s1.writeTo(home))
+	s.says(s1.types("tarn list"), "tank/home")
 	s.says(s1.types("tarn share show home"), "192.0.2.1:"+home)
 	s.says(s2.types("tarn status"), "tarn takeover --s1-is-off", "tarn takeover --s2-is-off")
 	return s1, s2
@@ -101,7 +102,7 @@ func deaths(s *site, s1, s2 *server) {
 	s1.on()
 	s1.isBack()
 	s1.takesNoWrites(home)
-	s1.types("tarn replica promote home/s1 --wait")
+	s1.types("tarn promote home --to s1")
 	s1.until("grep new /tank/home/new && { grep last /tank/home/last || tarn status | grep -E 'divergent cop(y is|ies are) kept'; }")
 
 	// The owner is installed anew, from what was kept elsewhere.
@@ -192,7 +193,7 @@ func oneAddress(s *site, s1, s2 *server) {
 	written()
 	s1.on()
 	s1.isBack()
-	s1.types("tarn replica promote home/s1 --wait")
+	s1.types("tarn promote home --to s1")
 	written()
 	s2.sh("! ip link | grep tarn")
 
@@ -235,7 +236,7 @@ func secondDay(s *site, s1, s2 *server) {
 	s1.types("tarn setup --invite --lost s2")
 	s4 := s.add("s4", 4, true)
 	s4.types("tarn setup --join TOKEN --pool tank")
-	s1.types("tarn host replace s2 --by s4")
+	s1.types("tarn host replace s2 --to s4")
 	s4.isBack()
 	s.says(s1.types("tarn status"), "2 up, 0 down", "tarn takeover --s4-is-off")
 	s1.sh("tarn replica delete home/s4 --wait; tarn share unmanage home --wait --timeout 1m; zfs list tank/home@cron; grep old /tank/home/old; touch /tank/home/mine")

@@ -22,6 +22,7 @@ func offsite(s *site) {
 	box.sh("grep yesterday /mnt/home/file; ! touch /mnt/home/new")
 	box.types("tarn offsite unmount /mnt/home")
 	box.sh("tarn offsite mount users /mnt/users; grep 'in /ann/mail' /mnt/users/ann/mail/file; tarn offsite unmount /mnt/users")
+	box.sh("tarn file restore /tank/users/ann --to /var/tmp; grep 'in /ann/mail' /var/tmp/ann/mail/file")
 	s.rebuild(box, safe, good)
 }
 
@@ -48,12 +49,12 @@ func (s *site) seed(s1, box *server) {
 	box.types("tarn offsite notify URL", "URL", "http://127.0.0.1:8080/")
 
 	s.says(s1.types("tarn replicate -r tank/users --to box"), "its off-site copy on box#tank keeps the history 90d:1d")
-	s1.sh("tarn share manage tank/home --host s1 --name home --type replicated --wait; tarn access allow home 192.0.2.0/24 --wait; tarn share set home -e revert_to_snapshot_support=true")
+	s1.sh("tarn share manage tank/home --from s1 --name home --type replicated --wait; tarn access allow home 192.0.2.0/24 --wait; tarn share set home -e revert_to_snapshot_support=true")
 	s1.refuses("tarn replica create home", "off-site")
-	s1.refuses("tarn replica create home --only-host box --hours 22:00-25:00", "as in 22:00-06:00")
-	s1.refuses("tarn replica create home --only-host box --rpo 1h --hours 22-6", "missed every day")
+	s1.refuses("tarn replica create home --to box --hours 22:00-25:00", "as in 22:00-06:00")
+	s1.refuses("tarn replica create home --to box --rpo 1h --hours 22-6", "missed every day")
 	closed := fmt.Sprintf("%02d:00-%02d:00", (time.Now().UTC().Hour()+3)%24, (time.Now().UTC().Hour()+11)%24)
-	s1.types("tarn replica create home --only-host box --rpo 24h --keep 90d:1d,1825d:30d --hours 22:00-06:00", "22:00-06:00", closed)
+	s1.types("tarn replica create home --to box --rpo 24h --keep 90d:1d,1825d:30d --hours 22:00-06:00", "22:00-06:00", closed)
 	s1.sh("tarn snapshot create home --name first --wait; tarn replica show home/box | grep 'status  *creating'")
 	s1.sh("tarn replica set home/box --hours always")
 	s1.until("tarn replica show home/box | grep in_sync")
@@ -92,7 +93,7 @@ func (s *site) homeAlone(s1, box *server) {
 
 func (s *site) rotate(s1, box *server) {
 	box.sh("truncate -s 8G /var/usb1; zpool create usb1 /var/usb1; tarn setup --pool usb1")
-	s1.sh("head -c 6M /dev/urandom >/tank/home/large; tarn snapshot create home --name large --wait; tarn replica create home --only-host box#usb1 --rpo 14d --rate-limit 20K")
+	s1.sh("head -c 6M /dev/urandom >/tank/home/large; tarn snapshot create home --name large --wait; tarn replica create home --to box#usb1 --rpo 14d --rate-limit 20K")
 	s1.until("tarn replica list --share home | grep -E 'usb1 .*(full|incremental)'")
 	box.sh("systemd-run --unit eject -p StandardOutput=file:/var/eject tarn pool eject usb1")
 	box.until("grep 'waiting for the transfers' /var/eject && zpool list usb1")
@@ -167,8 +168,8 @@ func (s *site) rebuild(box *server, safe, good string) {
 	s2 := s.add("s2", 3, true)
 	s1.types("tarn setup --invite")
 	s2.types("tarn setup --join TOKEN --pool tank")
-	s1.types("tarn replica create home --only-host s2 --wait")
-	s1.until("tarn replica create users --only-host s2 --wait || ! tarn group show users")
+	s1.types("tarn replica create home --to s2 --wait")
+	s1.until("tarn replica create users --to s2 --wait || ! tarn group show users")
 	s1.until("tarn group show users | grep 'users/ann/mail .*s2 in_sync'")
 }
 
@@ -240,7 +241,7 @@ func (s *site) destroyedMemberBack(s1 *server) {
 	s1.until("tarn group show users | grep 'users/gone .*in_sync' && tarn replica resync users/s1#usb --wait && zfs destroy -r tank/users/gone")
 	s1.until("tarn replica divergent list --all | grep usb")
 	s1.sh("tarn recover users/gone --from s1#usb --into tank/back; grep gone /tank/back/file; touch /tank/back/new")
-	s1.sh("tarn replica create back --only-host s1#usb --wait; tarn replica delete back/s1#usb --yes --wait; tarn share delete back --yes --wait")
+	s1.sh("tarn replica create back --to s1#usb --wait; tarn replica delete back/s1#usb --yes --wait; tarn share delete back --yes --wait")
 	s1.sh("for id in $(tarn -q replica divergent list --all); do tarn replica divergent purge $id --reason saved --yes; done")
 	s1.until("tarn check")
 }
@@ -249,16 +250,16 @@ func (s *site) destroyedMemberBack(s1 *server) {
 func seededDisk(s *site) {
 	s1, box := s.add("s1", 1, true), s.add("box", 9, true)
 	s1.sh("mkdir /var/disk; truncate -s 4G /var/disk/usb; zpool create usb /var/disk/usb; zfs create tank/photos; head -c 20M /dev/urandom >/tank/photos/file")
-	s1.sh("tarn setup --pool tank --pool usb; tarn share manage tank/photos --host s1 --name photos --type replicated --wait")
+	s1.sh("tarn setup --pool tank --pool usb; tarn share manage tank/photos --from s1 --name photos --type replicated --wait")
 	s1.types("tarn setup --invite --offsite")
 	box.types("tarn setup --join TOKEN --pool tank")
-	s1.types("tarn replica create photos --only-host s1#usb --wait")
+	s1.types("tarn replica create photos --to s1#usb --wait")
 	s1.types("tarn pool eject usb")
 	box.feed("tar -C /var -x", s1.sh("tar -C /var -cS disk"))
 	box.types("zpool import usb", "import", "import -d /var/disk")
 	box.types("tarn setup --pool usb")
 	s1.until("tarn pool list | grep 'box.*#usb.*ONLINE'")
-	s1.types("tarn replica create photos --only-host box#usb --wait")
+	s1.types("tarn replica create photos --to box#usb --wait")
 	box.sh("test $(cat /sys/class/net/eth0/statistics/rx_bytes) -lt 10000000")
 	s1.types("tarn replica unmanage photos/s1#usb")
 	s1.until("test $(tarn -q replica list --share photos | wc -l) = 2 && tarn check")

@@ -16,11 +16,12 @@ import (
 	"tarn/docs"
 )
 
-// guidePages are the pages of the manual whose blocks marked sh TestInstall runs.
+// guidePages are the pages of the manual whose commands TestInstall runs: the lines of the blocks marked sh, and
+// those after a prompt in the README.
 var guidePages = []string{
 	"docs/start/two-servers.md", "docs/start/from-syncoid.md", "docs/start/install.md", "docs/start/uninstall.md",
 	"docs/use/datasets.md", "docs/use/second-pool.md", "docs/use/offsite.md", "docs/use/programs.md",
-	"docs/operate/servers.md",
+	"docs/operate/servers.md", "README.md",
 }
 
 // guide has the commands of guidePages, and whether each was run.
@@ -44,8 +45,13 @@ func readGuide(t *testing.T) *guide {
 	g := &guide{ran: map[string]bool{}}
 	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(pages, -1) {
 		for line := range strings.Lines(block[1]) {
-			g.ran[strings.TrimSpace(line)] = false
+			command, _, _ := strings.Cut(line, "  # ")
+			g.ran[strings.TrimSpace(command)] = false
 		}
+	}
+	readme := pages[strings.LastIndex(pages, "# tarn\n"):]
+	for _, prompt := range regexp.MustCompile(`(?m)^\$ (.*)$`).FindAllStringSubmatch(readme, -1) {
+		g.ran[prompt[1]] = false
 	}
 	return g
 }

@@ -44,14 +44,14 @@ func (s *site) treePast(s1, s2 *server) {
 	s1.types("tarn share delete old --wait")
 	s2.until("! zfs list tank/tarn-past")
 
-	s1.types("tarn share revert srv/home --to TIME --wait", "TIME", at)
+	s1.types("tarn share revert srv/home --at TIME --wait", "TIME", at)
 	s.says(s1.sh("cd /tank/srv; "+srvFiles), "bad\ngood /home\nbad\nbad")
 	s1.until("systemctl is-active app")
-	s1.types("tarn share revert srv --to TIME --wait", "TIME", at)
+	s1.types("tarn share revert srv --at TIME --wait", "TIME", at)
 	s.says(s1.sh("cd /tank/srv; "+srvFiles), good)
 	s1.until("systemctl is-active app && tarn group show srv >/tmp/group && test $(grep -c ' yes .*s2 in_sync' /tmp/group) = 4")
 	s.says(s1.sh("zfs get -H -o value quota tank/srv/home"), "1G")
-	s.says(s1.sh("at=$(date -u +%FT%TZ); sleep 1; echo bad >/tank/srv/web/file; tarn -q share revert srv/web --to $at --wait; cat /tank/srv/web/file"), "good /web")
+	s.says(s1.sh("at=$(date -u +%FT%TZ); sleep 1; echo bad >/tank/srv/web/file; tarn -q share revert srv/web --at $at --wait; cat /tank/srv/web/file"), "good /web")
 	s.says(s1.until("tarn replica divergent list srv"), "tank/srv/home/ann", "revert")
 }
 

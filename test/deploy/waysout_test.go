@@ -27,7 +27,7 @@ func waysOut(s *site, s1, s2 *server) {
 	s1.sh("tarn replicate tank/home --to s2#usb --copy none") // a copy that tarn makes
 	s1.sh("tarn replica unmanage home/s2 --wait --timeout 60s && tarn share unmanage home --wait --timeout 60s")
 
-	s1.sh("tarn share create made --type replicated --size 1 --zone s1 --wait && tarn replica create made --only-host s2#tank --wait")
+	s1.sh("tarn share create made --type replicated --size 1 --zone s1 --wait && tarn replica create made --to s2#tank --wait")
 	made := strings.TrimSpace(s1.sh("tarn -q replica show made/active"))
 
 	w := s.add("w", 9, false)

@@ -40,7 +40,7 @@ func TestManageOnRealPools(t *testing.T) {
 
 	c.must("share", "manage", home, "--host", "agent2", "--type", "gold", "--dry-run")
 	c.must("share", "manage", home, "--host", "agent2", "--type", "gold", "--wait")
-	c.must("replica", "create", "home", "--only-host", "agent2@zfs#"+pools[1], "--from-dataset", backup, "--wait")
+	c.must("replica", "create", "home", "--to", "agent2@zfs#"+pools[1], "--into", backup, "--wait")
 	active, _ := c.twoReplicas("home", pools[1])
 	if active.GetObserved().GetMountpoint() != path {
 		t.Errorf("mounted at %s, was at %s", active.GetObserved().GetMountpoint(), path)

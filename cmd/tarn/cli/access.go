@@ -30,7 +30,7 @@ var accessView = view[*tarnv1.AccessRule]{
 
 type accessAllow struct {
 	waitFlags
-	Share    string   `arg:"" help:"Name or id of the share."`
+	Share    string   `arg:"" help:"Name, id, dataset or path of the share."`
 	To       string   `arg:"" name:"address" help:"Client address or prefix, IPv4 or IPv6."`
 	Level    string   `aliases:"access-level" help:"Access level: rw or ro." default:"rw"`
 	Type     string   `help:"Type of the access rule." default:"ip"`
@@ -117,7 +117,7 @@ func (a *app) ruleID(ctx context.Context, share, ref string) (string, error) {
 
 type accessDeny struct {
 	waitFlags
-	Share string `arg:"" help:"Name or id of the share."`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 	Rule  string `arg:"" help:"Client address or id of the access rule."`
 }
 
@@ -147,7 +147,7 @@ func (c *accessDeny) Run(ctx context.Context, a *app, api *client.Client) error 
 
 type accessList struct {
 	watchFlags
-	Share string `arg:"" help:"Name or id of the share."`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 }
 
 func (c *accessList) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -162,7 +162,7 @@ func (c *accessList) Run(ctx context.Context, a *app, api *client.Client) error 
 }
 
 type accessSet struct {
-	Share string `arg:"" help:"Name or id of the share."`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 	Rule  string `arg:"" help:"Client address or id of the access rule."`
 	Level string `aliases:"access-level" help:"Access level: rw or ro."`
 	propertyFlags
@@ -189,7 +189,7 @@ func (c *accessSet) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type accessUnset struct {
-	Share string   `arg:"" help:"Name or id of the share."`
+	Share string   `arg:"" help:"Name, id, dataset or path of the share."`
 	Rule  string   `arg:"" help:"Client address or id of the access rule."`
 	Keys  []string `arg:"" help:"Metadata keys to remove."`
 }

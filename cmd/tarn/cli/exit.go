@@ -112,11 +112,8 @@ func (a *app) nextStep(err error) string {
 		return "look whether they run, and at the addresses in " + a.configPath()
 	}
 	for _, v := range client.Violations(err) {
-		switch v.GetField() {
-		case "consent.reason":
+		if v.GetField() == "consent.reason" || v.GetField() == client.ReasonHeader {
 			return "say why with --reason"
-		case client.ReasonHeader:
-			return "say why with --because"
 		}
 	}
 	switch connect.CodeOf(err) {

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"tarn/cmd/tarn/command"
 	"tarn/internal/display"
 )
 
@@ -18,6 +19,7 @@ var (
 	durationText = display.Duration
 	bytesText    = display.Bytes
 	shellWord    = display.ShellWord
+	fileWord     = command.FileWord
 	placeText    = display.Place
 )
 

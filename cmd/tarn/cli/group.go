@@ -51,7 +51,7 @@ func (a *app) members(ctx context.Context, group *tarnv1.Share) (all []*tarnv1.S
 }
 
 type groupShow struct {
-	Group string `arg:"" help:"Name or id of the group."`
+	Group string `arg:"" help:"Name, id, dataset or path of the group."`
 }
 
 func (c *groupShow) Run(ctx context.Context, a *app, _ *client.Client) error {
@@ -145,7 +145,7 @@ func printMemberLosses(w io.Writer, members []*tarnv1.Share) {
 
 type groupPromote struct {
 	promoteFlags
-	Group string `arg:"" help:"Name or id of the group."`
+	Group string `arg:"" help:"Name, id, dataset or path of the group."`
 	To    string `required:"" help:"Host or zone of the copy that takes over." placeholder:"HOST"`
 }
 
@@ -203,7 +203,7 @@ func (a *app) reportUncloned(ctx context.Context, clone *tarnv1.Share) error {
 	members, err := a.members(ctx, &tarnv1.Share{Id: id, GroupId: id})
 	for _, m := range members {
 		if extraspec.Encrypted(m.GetExtraSpecs()) {
-			fmt.Fprintf(a.stderr, "%s is left out, with the members below it: a clone cannot have a key of its own. Its states are in its directory .zfs/snapshot\n", command.Printable(m.GetName()))
+			fmt.Fprintf(a.stderr, "%s is left out, with the members below it: a clone cannot have a key of its own. `tarn file restore` reads its states\n", command.Printable(m.GetName()))
 		}
 	}
 	return err

@@ -17,8 +17,8 @@ import (
 )
 
 type shareHistory struct {
-	Share string `arg:"" help:"Name or id of the share."`
-	At    moment `help:"List only the newest state at or before this time: RFC 3339, '2026-12-26 14:00' or '3h ago'." placeholder:"TIME"`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
+	At    moment `help:"List only the newest state at or before this time: ${times}." placeholder:"TIME"`
 	maxWaitFlags
 }
 

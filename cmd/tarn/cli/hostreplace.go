@@ -19,7 +19,7 @@ import (
 type hostReplace struct {
 	hostArg
 	command.YesFlag
-	By               string        `required:"" help:"Replacement host, as HOST or HOST#POOL." placeholder:"HOST"`
+	By               string        `name:"to" aliases:"by" required:"" help:"Replacement host, as HOST or HOST#POOL." placeholder:"HOST"`
 	AttestHostIsDown bool          `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
 	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
 }
@@ -168,7 +168,7 @@ func (c *hostRemove) confirmLost(ctx context.Context, a *app, replicas []*tarnv1
 		return fail(exitRefused, "host %s is down, and has active replicas", c.Host).next("`tarn host failover %s` takes their shares over", c.Host)
 	case !c.Yes && !a.WillAsk(false):
 		return fail(exitRefused, "host %s is down, and has %s", c.Host, what).
-			next("`tarn host replace %s --by HOST` makes them anew; `tarn host remove %[1]s --yes` goes on without them", c.Host)
+			next("`tarn host replace %s --to HOST` makes them anew; `tarn host remove %[1]s --yes` goes on without them", c.Host)
 	}
 	return a.Confirm(ctx, c.Yes, "Host %s is down. This forgets its %s, and makes no new ones.", c.Host, what)
 }

@@ -27,7 +27,7 @@ var lockView = view[*tarnv1.Lock]{
 }
 
 type lockCreate struct {
-	Share  string  `arg:"" help:"Name or id of the share."`
+	Share  string  `arg:"" help:"Name, id, dataset or path of the share."`
 	Rule   *string `help:"Client address or id of the access rule to lock."`
 	Action string  `help:"Action that the lock prevents: delete, or show to hide a rule's address from other users." default:"delete"`
 	Reason string  `help:"Reason for the lock. Users see it when the lock refuses their request."`

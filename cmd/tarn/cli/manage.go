@@ -15,7 +15,7 @@ import (
 type shareManage struct {
 	waitFlags
 	Dataset     string   `arg:"" help:"Full name of the dataset on its host, such as pool/dataset."`
-	Host        string   `required:"" placeholder:"HOST[@BACKEND#POOL]" help:"Host that has the dataset."`
+	Host        string   `name:"from" aliases:"host" required:"" placeholder:"HOST[@BACKEND#POOL]" help:"Host that has the dataset."`
 	Type        string   `aliases:"share-type,share_type" help:"Share type. Without this flag, the default type is used." placeholder:"TYPE"`
 	Name        string   `help:"Name of the share. Defaults to the last component of the dataset's name."`
 	Description string   `help:"Description, as free text."`
@@ -103,7 +103,7 @@ func manageProgress(status tarnv1.Status, r *tarnv1.Replica) (progress, error) {
 
 type shareUnmanage struct {
 	waitFlags
-	Share string `arg:"" help:"Name or id of the share."`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 }
 
 func (c *shareUnmanage) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -179,7 +179,7 @@ func releasedNameText(r *tarnv1.Replica) string {
 
 type snapshotManage struct {
 	waitFlags
-	Share       string   `arg:"" help:"Name or id of the share."`
+	Share       string   `arg:"" help:"Name, id, dataset or path of the share."`
 	Snapshot    string   `arg:"" help:"Name of the ZFS snapshot, as NAME or DATASET@NAME."`
 	Name        string   `help:"Name of the snapshot in tarn. Defaults to the name of the ZFS snapshot."`
 	Description string   `help:"Description, as free text."`

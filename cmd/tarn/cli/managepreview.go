@@ -86,10 +86,21 @@ func (a *app) printPreview(p *tarnv1.ManagePreview, err error) error {
 
 func (c *replicaCreate) preview(ctx context.Context, a *app, shareID string) error {
 	if c.FromDataset == "" {
-		return usage("--dry-run needs --from-dataset: other replicas are placed and filled")
+		return usage("--dry-run needs --into with a dataset that exists: other replicas are placed and filled")
 	}
 	p, err := a.api.Replicas.ManageReplicaPreview(ctx, &tarnv1.ManageReplicaPreviewRequest{
 		ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.FromDataset, MaxWait: c.wait(),
 	})
 	return a.printPreview(p, err)
+}
+
+// findInto makes the dataset of --into the one to adopt, if it has snapshots. Errors are left to the request.
+func (c *replicaCreate) findInto(ctx context.Context, a *app, shareID string) {
+	if c.Into == "" || c.FromDataset != "" {
+		return
+	}
+	p, _ := a.api.Replicas.ManageReplicaPreview(ctx, &tarnv1.ManageReplicaPreviewRequest{ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.Into, MaxWait: c.wait()})
+	if p.GetFinding().GetSnapshots() > 0 {
+		c.FromDataset, c.Into = c.Into, ""
+	}
 }

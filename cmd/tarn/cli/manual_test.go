@@ -48,7 +48,7 @@ func TestManualCommandsParse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	parser, count := testParser(t), 0
+	parser, count := testParser(t, kong.PostBuild(addReasonFlags)), 0
 	for _, path := range pages {
 		page, err := os.ReadFile(path)
 		if err != nil {
@@ -94,9 +94,9 @@ func TestManualCheckFindsMistakes(t *testing.T) {
 	}
 }
 
-func testParser(t *testing.T) *kong.Kong {
+func testParser(t *testing.T, more ...kong.Option) *kong.Kong {
 	t.Helper()
-	parser, err := newParser(new(root), newApp(nil, nil, io.Discard, io.Discard), func(int) {})
+	parser, err := newParser(new(root), newApp(nil, nil, io.Discard, io.Discard), func(int) {}, more...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func findMentions(page string) []mention {
 			text = strings.ReplaceAll(text, "\n", " ")
 		}
 		for _, at := range invocation.FindAllStringIndex(text, -1) {
-			m := mention{line: 1 + strings.Count(page[:span[0]+at[1]], "\n"), inBlock: inBlock}
+			m := mention{line: 1 + strings.Count(page[:span[0]+at[1]], "\n"), inBlock: inBlock && text[at[0]] != '`'} // output may quote a command
 			for rest := text[at[1]:]; ; {
 				token := shellToken.FindStringSubmatch(rest)
 				if token == nil || token[1] == "2" && strings.HasPrefix(rest[len(token[0]):], ">") {

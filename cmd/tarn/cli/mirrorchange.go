@@ -156,7 +156,7 @@ func (c *hostRemove) checkNoMembers(ctx context.Context, a *app, replicas []*tar
 		}
 		if slices.Contains(members(s), r.GetId()) {
 			return fail(exitRefused, "host %s is down, and has a replica of the writable share %s", c.Host, cmp.Or(s.GetName(), s.GetId())).
-				next("`tarn host replace %s --by HOST` makes it anew; `tarn replica delete %s --force --wait` leaves the share with one replica", c.Host, r.GetId())
+				next("`tarn host replace %s --to HOST` makes it anew; `tarn replica delete %s --force --wait` leaves the share with one replica", c.Host, r.GetId())
 		}
 	}
 	return nil

@@ -65,17 +65,17 @@ func timeOfState(states []*tarnv1.HistoryState, name string) (*timestamppb.Times
 			return later.GetMember() == s.GetMember() && later.GetTakenAt().AsTime().Equal(s.GetTakenAt().AsTime()) && later.GetChangedBytes() > 0
 		}) {
 			return nil, fail(exitRefused, "a later state is of the same second as %s, so its time does not select it", name).
-				next("its files are in .zfs/snapshot/%s", s.GetName())
+				next("`tarn file restore PATH --at %s` gets its files", s.GetName())
 		}
 		return s.GetTakenAt(), nil
 	}
-	return nil, usage("%q is no state's name, and %w", name, errMoment).next("`tarn share history SHARE` lists the states")
+	return nil, usage("%q is no state's name, and %w", name, errMoment).next("`tarn history SHARE` lists the states")
 }
 
-var errMoment = errors.New("is not a time such as '2026-12-26 14:00' (local time), 2026-12-26T14:00:00Z or '3h ago'")
+var errMoment = errors.New("is not a time such as '2026-12-26 14:00' (local time), 2026-12-26, yesterday, 2026-12-26T14:00:00Z or '3h ago'")
 
-// parseMoment parses an RFC 3339 time, a date and time in the time zone of now, "now", or a span such
-// as "3h ago".
+// parseMoment parses an RFC 3339 time, a date and time in the time zone of now, a date alone, "now", or a span such
+// as "3h ago". The date may be "today" or "yesterday".
 func parseMoment(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if strings.EqualFold(text, "now") {
@@ -85,8 +85,9 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 		span, err := parseSpan(text[:i])
 		return now.Add(-span), err
 	}
-	if _, err := time.Parse(time.DateOnly, text); err == nil {
-		return time.Time{}, fmt.Errorf("is a whole day; add a time, as in '%s 23:59'", text)
+	text = withDate(text, now)
+	if day, err := time.Parse(time.DateOnly, text); err == nil {
+		return endOfDay(day, now), nil
 	}
 	date, clock, _ := strings.Cut(strings.NewReplacer("UTC", "Z", "T", " ").Replace(strings.ToUpper(text)), " ")
 	plain := date + " " + strings.ReplaceAll(clock, " ", "")
@@ -101,6 +102,30 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	return time.Time{}, errMoment
+}
+
+// withDate replaces a leading "today" or "yesterday" by its date.
+func withDate(text string, now time.Time) string {
+	word, clock, _ := strings.Cut(text, " ")
+	back, ok := map[string]int{"today": 0, "yesterday": 1}[strings.ToLower(word)]
+	if !ok {
+		return text
+	}
+	y, m, d := now.Date()
+	return strings.TrimSpace(time.Date(y, m, d-back, 0, 0, 0, 0, time.UTC).Format(time.DateOnly) + " " + clock)
+}
+
+// endOfDay returns the last second of a day in the time zone of now. Today ends now.
+func endOfDay(day, now time.Time) time.Time {
+	if day.Format(time.DateOnly) == now.Format(time.DateOnly) {
+		return now
+	}
+	y, m, d := day.Date()
+	end := time.Date(y, m, d, 23, 59, 59, 0, now.Location())
+	if again := end.Add(time.Hour); again.Day() == d { // the clocks were put back at midnight
+		return again
+	}
+	return end
 }
 
 // inZone returns the instant at which clocks in zone show the date and time of wall, which is given in

@@ -28,7 +28,7 @@ type offsiteCmd struct {
 type offsiteMount struct {
 	Share string `arg:"" help:"Name or id of the share, or of a group."`
 	Dir   string `arg:"" type:"path" help:"Empty or new directory."`
-	At    moment `help:"Mount the newest state at or before this time: RFC 3339, '2026-12-26 14:00', '3h ago' or a state's name." placeholder:"TIME"`
+	At    moment `help:"Mount the newest state at or before this time: ${times}." placeholder:"TIME"`
 }
 
 func (c *offsiteMount) Run(ctx context.Context, a *local.App) error {

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -39,8 +41,9 @@ func (v view[T]) printList(a *app, w io.Writer, items []T) error {
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.Join(heads(v.list), "\t"))
+	cols := withShareNames(a, v.list, items)
 	for _, item := range items {
-		fmt.Fprintln(tw, strings.Join(cells(v.list, item), "\t"))
+		fmt.Fprintln(tw, strings.Join(cells(cols, item), "\t"))
 	}
 	return tw.Flush()
 }
@@ -60,6 +63,7 @@ func (v view[T]) printOne(a *app, w io.Writer, item T) error {
 	if v.adapt != nil {
 		cols = v.adapt(item, cols)
 	}
+	cols = withShareNames(a, cols, []T{item})
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i, col := range cols {
 		// The further lines of a multi-line value get no label.
@@ -72,6 +76,24 @@ func (v view[T]) printOne(a *app, w io.Writer, item T) error {
 		}
 	}
 	return tw.Flush()
+}
+
+// withShareNames returns the columns with names in place of the ids in the column of shares.
+func withShareNames[T any](a *app, cols []column[T], items []T) []column[T] {
+	i := slices.IndexFunc(cols, func(c column[T]) bool { return strings.EqualFold(c.head, "share") })
+	if i < 0 || a.api == nil {
+		return cols
+	}
+	var ids []string
+	own := cols[i].cell
+	for _, item := range items {
+		if id, ok := asID(own(item)); ok {
+			ids = append(ids, id)
+		}
+	}
+	names, cols := a.shareNames(ids), slices.Clone(cols)
+	cols[i].cell = func(item T) string { return cmp.Or(display.Truncated(names[own(item)]), own(item)) }
+	return cols
 }
 
 // printAnswer prints the record that a call returned, or returns the call's error.

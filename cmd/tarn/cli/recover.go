@@ -40,7 +40,15 @@ type recoverCmd struct {
 
 // Run brings one share back, beside its owner if that is not known to be lost.
 func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
-	return c.recover(ctx, a, &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true})
+	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true}
+	err := c.recover(ctx, a, req)
+	if connect.CodeOf(err) == connect.CodeNotFound && req.GetDryRun() && strings.Contains(c.Name, "/") {
+		if s, unknown := a.shareAt(ctx, c.Name); unknown == nil {
+			req.Names = []string{s.GetId()}
+			return c.recover(ctx, a, req)
+		}
+	}
+	return err
 }
 
 type offsiteRecover struct {
@@ -174,7 +182,7 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	}
 	fmt.Fprintf(w, "  it goes on from the state of %s\n", localText(s.GetMoment()))
 	if newer := s.GetNewerMembers(); len(newer) > 0 {
-		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", someOf(newer))
+		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", command.SomeOf(newer))
 	}
 	if s.GetGroup() {
 		fmt.Fprintf(w, "  root hands the tree to tarn. On another host than this, run there: tarn allow-dataset -r %s %s\n", shellWord(s.GetDataset()), shellWord(treePath(s)))
@@ -185,16 +193,6 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	if s.GetObstacle() != "" {
 		fmt.Fprintf(w, "  it cannot come back now: %s\n", command.Printable(s.GetObstacle()))
 	}
-}
-
-// someOf lists the first few of many names.
-func someOf(names []string) string {
-	const shown = 5
-	text := command.Printable(strings.Join(names[:min(len(names), shown)], ", "))
-	if len(names) > shown {
-		text += fmt.Sprintf(" and %d more", len(names)-shown)
-	}
-	return text
 }
 
 // printLeft names each copy that a recovery leaves behind, with the command that brings it.

@@ -116,7 +116,7 @@ func (c *promoteFlags) promote(ctx context.Context, a *app, replica string) (*ta
 }
 
 type replicaCancel struct {
-	Share string `arg:"" help:"Name or id of the share."`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 	OpID  string `name:"op-id" help:"Cancel only the promotion with this operation id."`
 }
 

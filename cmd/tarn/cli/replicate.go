@@ -30,8 +30,8 @@ type replicateCmd struct {
 	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
 	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
-	Copy      string        `help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
-	Into      string        `help:"Full name of the copy, which may exist. Defaults to the dataset's name, below the copy's pool." placeholder:"DATASET"`
+	Copy      string        `hidden:"" help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
+	Into      string        `help:"Full name of the copy, which may exist. Defaults to a dataset with a snapshot in common, or else to the same name below the copy's pool." placeholder:"DATASET"`
 	OwnPaths  bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
 	Name      string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
 	Type      string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
@@ -125,7 +125,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	}
 	req := answer.GetRequest()
 	if answer.GetPlan() == nil {
-		fmt.Fprintf(a.stderr, "%s on %s has become share %s already\n", c.Dataset, req.GetFromHost(), answer.GetShare().GetId())
+		fmt.Fprintf(a.stderr, "%s on %s has become share %s already\n", c.Dataset, req.GetFromHost(), command.Printable(cmp.Or(answer.GetShare().GetName(), answer.GetShare().GetId())))
 		return answer, c.confirmPolicy(ctx, a, answer.GetShare(), req.GetKeep())
 	}
 	c.printPlan(a.stderr, req, answer.GetPlan())

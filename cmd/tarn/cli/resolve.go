@@ -26,7 +26,7 @@ func pick[T identified](noun, ref string, all []found[T]) (T, error) {
 	var none T
 	switch len(all) {
 	case 0:
-		return none, fail(exitNotFound, "no %s %q", noun, ref).next("`tarn %s list` shows what there is", noun)
+		return none, fail(exitNotFound, "no %s %q", noun, ref).next("`tarn %slist` shows what there is", strings.TrimPrefix(noun+" ", "share "))
 	case 1:
 		return all[0].record, nil
 	}
@@ -92,8 +92,16 @@ func idOf[T identified](ctx context.Context, ref string, find func(context.Conte
 	return record.GetId(), err
 }
 
-// share returns the share with the given name or id.
+// share returns the share with the given name or id, or else with that dataset or path.
 func (a *app) share(ctx context.Context, ref string) (*tarnv1.Share, error) {
+	s, err := a.shareNamed(ctx, ref)
+	if command.ExitCode(err) == exitNotFound && strings.Contains(ref, "/") {
+		return a.shareAt(ctx, ref)
+	}
+	return s, err
+}
+
+func (a *app) shareNamed(ctx context.Context, ref string) (*tarnv1.Share, error) {
 	return a.shareAmong(ctx, ref, false)
 }
 
@@ -190,17 +198,21 @@ func (a *app) replica(ctx context.Context, ref string) (*tarnv1.Replica, error) 
 	case 0, len(ref) - 1:
 		return nil, usage("replica %q: one side of the slash is empty", ref).next(unsetHint)
 	}
-	return a.replicaBySlash(ctx, ref)
+	r, err := a.replicaBySlash(ctx, ref, a.shareNamed)
+	if command.ExitCode(err) == exitNotFound && strings.Count(ref, "/") > 1 {
+		return a.replicaBySlash(ctx, ref, a.share)
+	}
+	return r, err
 }
 
 // replicaBySlash resolves SHARE/WHERE. It tries to split ref at every slash, because the names of
 // shares and zones may contain slashes.
-func (a *app) replicaBySlash(ctx context.Context, ref string) (*tarnv1.Replica, error) {
+func (a *app) replicaBySlash(ctx context.Context, ref string, find shareFinder) (*tarnv1.Replica, error) {
 	var all []found[*tarnv1.Replica]
 	var noShare error
 	shares := 0
 	for slash := strings.LastIndexByte(ref, '/'); slash > 0; slash = strings.LastIndexByte(ref[:slash], '/') {
-		at, err := a.replicasAt(ctx, ref[:slash], ref[slash+1:])
+		at, err := a.replicasAt(ctx, ref[:slash], ref[slash+1:], find)
 		switch {
 		case err == nil:
 			shares++
@@ -217,8 +229,10 @@ func (a *app) replicaBySlash(ctx context.Context, ref string) (*tarnv1.Replica, 
 	return pick("replica", ref, all)
 }
 
-func (a *app) replicasAt(ctx context.Context, share, where string) ([]found[*tarnv1.Replica], error) {
-	shareID, err := a.shareID(ctx, share)
+type shareFinder = func(ctx context.Context, ref string) (*tarnv1.Share, error)
+
+func (a *app) replicasAt(ctx context.Context, share, where string, find shareFinder) ([]found[*tarnv1.Replica], error) {
+	shareID, err := idOf(ctx, share, find)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 type shareRetention struct {
-	Share  string  `arg:"" help:"Name or id of the share."`
+	Share  string  `arg:"" help:"Name, id, dataset or path of the share."`
 	DryRun bool    `help:"List every snapshot, with whether retention would remove it now or why it is kept."`
 	Keep   *string `help:"With --dry-run: evaluate this policy (in the syntax of tarn:keep) instead of each replica's; none keeps only the newest snapshots." placeholder:"POLICY"`
 	maxWaitFlags

@@ -17,14 +17,14 @@ import (
 type shareRevert struct {
 	waitFlags
 	command.YesFlag
-	Share    string `arg:"" help:"Name or id of the share."`
+	Share    string `arg:"" help:"Name, id, dataset or path of the share."`
 	Snapshot string `arg:"" optional:"" help:"Name or id of the share's latest snapshot."`
-	To       moment `help:"Revert to the state at this time instead of a snapshot: RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
+	At       moment `aliases:"to" help:"Revert to the state at this time instead of a snapshot: ${times}." placeholder:"TIME"`
 }
 
 func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error {
-	if (c.Snapshot == "") == !c.To.given() {
-		return usage("name either a snapshot or --to TIME").next("`tarn share history %s` lists both", shellWord(c.Share))
+	if (c.Snapshot == "") == !c.At.given() {
+		return usage("name either a snapshot or --at TIME").next("`tarn history %s` lists both", shellWord(c.Share))
 	}
 	s, err := a.share(ctx, c.Share)
 	if err != nil {
@@ -50,7 +50,7 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	} else if len(lineage) > 0 {
-		a.reportChosenState(c.To, lineage[len(lineage)-1].GetBaseTakenAt())
+		a.reportChosenState(c.At, lineage[len(lineage)-1].GetBaseTakenAt())
 	}
 	if c.Wait {
 		if s, err = c.await(ctx, a, s); err != nil {
@@ -63,10 +63,10 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 // request builds the revert request, and a description of the target state for the confirmation
 // prompt.
 func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req *tarnv1.RevertShareRequest, target string, err error) {
-	if err := c.To.lookUp(ctx, a, shareID); err != nil {
+	if err := c.At.lookUp(ctx, a, shareID); err != nil {
 		return nil, "", err
 	}
-	req = &tarnv1.RevertShareRequest{Id: shareID, At: c.To.Timestamp}
+	req = &tarnv1.RevertShareRequest{Id: shareID, At: c.At.Timestamp}
 	if c.Snapshot != "" {
 		snap, err := a.snapshotOf(ctx, shareID, c.Snapshot)
 		req.SnapshotId = snap.GetId()

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -17,65 +18,61 @@ import (
 type root struct {
 	command.Globals
 
-	Setup     local.SetupCmd   `cmd:"" help:"Set this machine up as a server of a new or an existing cluster."`
-	Doctor    local.DoctorCmd  `cmd:"" help:"Check this machine, and print a fix for each problem."`
-	Replicate replicateCmd     `cmd:"" help:"Serve an existing dataset, and keep a copy of it on another server."`
-	Takeover  takeoverCmd      `cmd:"" help:"Fail over from a server that is off, as in: tarn takeover --s1-is-off."`
-	Recover   recoverCmd       `cmd:"" help:"Bring a share, or one member of a tree, back from a copy. It overwrites nothing."`
-	Restore   local.RestoreCmd `cmd:"" help:"Restore the control plane from a backup, on this machine."`
+	Setup     local.SetupCmd  `cmd:"" group:"everyday" help:"Set this machine up, add a pool, or leave the cluster."`
+	Replicate replicateCmd    `cmd:"" group:"everyday" help:"Keep a copy of a dataset or a tree on another server or pool."`
+	List      listCmd         `cmd:"" group:"everyday" help:"List the shares and trees, with their copies and lag."`
+	Status    statusCmd       `cmd:"" group:"everyday" help:"Show the health of the cluster, and its problems."`
+	History   shareHistory    `cmd:"" group:"everyday" help:"List the earlier states of a share."`
+	File      fileCmd         `cmd:"" group:"everyday" help:"Find and restore earlier versions of files and directories."`
+	Promote   promoteCmd      `cmd:"" group:"everyday" help:"Move a share or a tree to its copy, without loss."`
+	Takeover  takeoverCmd     `cmd:"" group:"everyday" help:"Take over the shares of a server that is off."`
+	Recover   recoverCmd      `cmd:"" group:"everyday" help:"Bring a lost share or member back from a copy."`
+	Doctor    local.DoctorCmd `cmd:"" group:"everyday" help:"Check this machine, and print a fix for each problem."`
 
-	AllowDataset local.AllowDatasetCmd `cmd:"" name:"allow-dataset" help:"As root, let tarn keep a dataset of this machine in place, also below /var or /opt."`
+	Share        shareCmd              `cmd:"" group:"shares" help:"File shares."`
+	Group        groupCmd              `cmd:"" group:"shares" help:"Trees of datasets that are replicated and moved as one."`
+	Replica      replicaCmd            `cmd:"" group:"shares" help:"Copies of a share on other pools or hosts."`
+	Snapshot     snapshotCmd           `cmd:"" group:"shares" help:"Snapshots of a share, on all its replicas."`
+	Access       accessCmd             `cmd:"" group:"shares" help:"Rules for which clients may access a share."`
+	Offsite      offsiteCmd            `cmd:"" group:"shares" help:"Copies on a host far away, and the way back from them."`
+	Lock         lockCmd               `cmd:"" group:"shares" help:"Protect shares and access rules against deletion."`
+	ShareType    shareTypeCmd          `cmd:"" group:"shares" help:"Named sets of extra specs that control placement and replication."`
+	AllowDataset local.AllowDatasetCmd `cmd:"" group:"shares" name:"allow-dataset" help:"As root, let tarn keep a dataset of this machine in place, also below /var or /opt."`
 
-	ShareType shareTypeCmd `cmd:"" help:"Named sets of extra specs that control placement and replication."`
-	Share     shareCmd     `cmd:"" help:"File shares."`
-	Group     groupCmd     `cmd:"" help:"Trees of datasets that are replicated and moved as one."`
-	Replica   replicaCmd   `cmd:"" help:"Copies of a share on other pools or hosts."`
-	Snapshot  snapshotCmd  `cmd:"" help:"Snapshots of a share, on all its replicas."`
-	Access    accessCmd    `cmd:"" help:"Rules for which clients may access a share."`
-	Lock      lockCmd      `cmd:"" help:"Protect shares and access rules against deletion."`
-	Quota     quotaCmd     `cmd:"" help:"Limits of projects, users and share types."`
-	Message   messageCmd   `cmd:"" help:"Messages that explain why a background operation failed."`
-	Events    eventsCmd    `cmd:"" help:"List recent changes, or print them as they happen with --follow."`
+	Host             hostCmd          `cmd:"" group:"cluster" help:"Storage hosts."`
+	Pool             poolCmd          `cmd:"" group:"cluster" help:"Storage pools, as the scheduler sees them."`
+	AvailabilityZone zoneCmd          `cmd:"" group:"cluster" name:"availability-zone" help:"Availability zones."`
+	Notify           notifyCmd        `cmd:"" group:"cluster" help:"Receivers of notifications: mail, webhooks, ntfy and heartbeats."`
+	Check            checkCmd         `cmd:"" group:"cluster" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
+	UI               uiCmd            `cmd:"" group:"cluster" name:"ui" help:"Serve the web pages on loopback with your credentials, and print a link that logs in once."`
+	Events           eventsCmd        `cmd:"" group:"cluster" help:"List recent changes, or print them as they happen with --follow."`
+	Message          messageCmd       `cmd:"" group:"cluster" help:"Messages that explain why a background operation failed."`
+	Prometheus       prometheusCmd    `cmd:"" group:"cluster" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`
+	Runbook          runbookCmd       `cmd:"" group:"cluster" help:"Print the instructions for handling an alert."`
+	Operator         operatorCmd      `cmd:"" group:"cluster" help:"Administration of the control plane."`
+	Restore          local.RestoreCmd `cmd:"" group:"cluster" help:"Restore the control plane from a backup, on this machine. For files see tarn file."`
 
-	AddressPool  addressPoolCmd  `cmd:"" help:"Pools of service addresses, which move with a share from host to host."`
-	ShareNetwork shareNetworkCmd `cmd:"" help:"Tenants' networks in which shares are served."`
-	ShareServer  shareServerCmd  `cmd:"" help:"The NFS servers that hosts run in share networks."`
+	User         userCmd         `cmd:"" group:"tenants" help:"Users with a token, and revoked certificates."`
+	Policy       policyCmd       `cmd:"" group:"tenants" help:"Rules for which users may perform which actions."`
+	Quota        quotaCmd        `cmd:"" group:"tenants" help:"Limits of projects, users and share types."`
+	AddressPool  addressPoolCmd  `cmd:"" group:"tenants" help:"Pools of service addresses, which move with a share from host to host."`
+	ShareNetwork shareNetworkCmd `cmd:"" group:"tenants" help:"Tenants' networks in which shares are served."`
+	ShareServer  shareServerCmd  `cmd:"" group:"tenants" help:"The NFS servers that hosts run in share networks."`
 
-	Host             hostCmd     `cmd:"" help:"Storage hosts."`
-	Pool             poolCmd     `cmd:"" help:"Storage pools, as the scheduler sees them."`
-	Offsite          offsiteCmd  `cmd:"" help:"Copies on a host far away, and the way back from them."`
-	AvailabilityZone zoneCmd     `cmd:"" name:"availability-zone" help:"Availability zones."`
-	User             userCmd     `cmd:"" help:"Users with a token, and revoked certificates."`
-	Policy           policyCmd   `cmd:"" help:"Rules for which users may perform which actions."`
-	Notify           notifyCmd   `cmd:"" help:"Receivers of notifications: mail, webhooks, ntfy and heartbeats."`
-	Operator         operatorCmd `cmd:"" help:"Administration of the control plane."`
-	Status           statusCmd   `cmd:"" help:"Show the health of the cluster, its shares and their replication lag."`
-	UI               uiCmd       `cmd:"" name:"ui" help:"Serve the web pages on loopback with your credentials, and print a link that logs in once."`
-	Check            checkCmd    `cmd:"" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
+	Controlplane local.ControlplaneCmd `cmd:"" group:"daemons" help:"Run a control-plane node."`
+	Agent        local.AgentCmd        `cmd:"" group:"daemons" help:"Run the agent of a storage host."`
+	Deadman      local.DeadmanCmd      `cmd:"" group:"daemons" hidden:"" help:"Stop serving datasets whose lease has expired. The agent starts this process."`
+	Helper       local.HelperCmd       `cmd:"" group:"daemons" help:"Run the root process that performs privileged operations for an unprivileged agent."`
+	Conf         local.ConfigCmd       `cmd:"" group:"daemons" name:"config" help:"Configuration files."`
+	Pki          local.PKICmd          `cmd:"" group:"daemons" help:"An offline certificate authority."`
+	Join         local.JoinCmd         `cmd:"" group:"daemons" help:"Exchange a join token for certificate files."`
 
-	Prometheus prometheusCmd `cmd:"" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`
-
-	Pki  local.PKICmd  `cmd:"" help:"An offline certificate authority."`
-	Join local.JoinCmd `cmd:"" help:"Exchange a join token for certificate files."`
-
-	Controlplane local.ControlplaneCmd `cmd:"" help:"Run a control-plane node."`
-	Agent        local.AgentCmd        `cmd:"" help:"Run the agent of a storage host."`
-	Deadman      local.DeadmanCmd      `cmd:"" hidden:"" help:"Stop serving datasets whose lease has expired. The agent starts this process."`
-	Helper       local.HelperCmd       `cmd:"" help:"Run the root process that performs privileged operations for an unprivileged agent."`
-	Conf         local.ConfigCmd       `cmd:"" name:"config" help:"Configuration files."`
-
-	Dev        local.DevCmd  `cmd:"" help:"Run a cluster of real processes on this machine, for experiments."`
-	Demo       local.DemoCmd `cmd:"" help:"Demonstrate tarn on a local cluster, and verify every step."`
-	Runbook    runbookCmd    `cmd:"" help:"Print the instructions for handling an alert."`
-	Version    versionCmd    `cmd:"" help:"Print the version; tarn --version does the same."`
-	Completion completionCmd `cmd:"" help:"Print a shell completion script."`
-	Complete   completeCmd   `cmd:"" name:"__complete" hidden:"" help:"Print the completions for a command line."`
+	Dev        local.DevCmd  `cmd:"" group:"other" help:"Run a cluster of real processes on this machine, for experiments."`
+	Demo       local.DemoCmd `cmd:"" group:"other" help:"Demonstrate tarn on a local cluster, and verify every step."`
+	Version    versionCmd    `cmd:"" group:"other" help:"Print the version; tarn --version does the same."`
+	Completion completionCmd `cmd:"" group:"other" help:"Print a shell completion script."`
+	Complete   completeCmd   `cmd:"" group:"other" name:"__complete" hidden:"" help:"Print the completions for a command line."`
 }
-
-const description = `tarn replicates file shares between ZFS storage hosts.
-
-Objects that have a name can be given by name or by id. A replica can be given as SHARE/ZONE, SHARE/HOST or SHARE/active.
-Exit codes: 0 done, 1 failed, 2 wrong usage or invalid value, 3 not found, 4 refused, 5 unavailable or timed out, 6 not allowed, 130 interrupted.`
 
 // Run executes one command line and returns its exit code. args excludes the program's name; env has
 // the form of os.Environ. Cancelling ctx shuts daemons down gracefully and interrupts every other
@@ -104,13 +101,10 @@ func (p Program) Run(ctx context.Context, args, env []string, stdin io.Reader, s
 func run(ctx context.Context, args []string, a *app) int {
 	var grammar root
 	exited := -1
-	parser, err := newParser(&grammar, a, func(code int) { exited = code })
+	parser, err := newParser(&grammar, a, func(code int) { exited = code }, kong.PostBuild(addReasonFlags))
 	if err != nil {
 		fmt.Fprintln(a.stderr, "tarn:", err)
 		return exitFailure
-	}
-	if len(args) == 0 {
-		args = []string{"--help"}
 	}
 	parsed, err := parser.Parse(expandShorthands(args))
 	if exited >= 0 {
@@ -119,6 +113,9 @@ func run(ctx context.Context, args []string, a *app) int {
 	if err != nil && commandPath(parsed, err) == "check " { // kong's exit code 2 would mean CRITICAL to a monitoring system
 		return a.report(a.reportUnknown(err))
 	}
+	if advice := nearMiss(args); err != nil && advice != "" {
+		return a.report(usage("there is no command %s", args[0]).next("%s", advice))
+	}
 	if err != nil {
 		return a.report(usage("%w", err).next("%s", usageHint(err, commandPath(parsed, err))))
 	}
@@ -126,7 +123,7 @@ func run(ctx context.Context, args []string, a *app) int {
 		return a.report(err)
 	}
 	a.Globals = grammar.Globals
-	a.Because = strings.Join(strings.FieldsFunc(a.Because, unicode.IsControl), " ") // it is sent in an HTTP header
+	a.Because = strings.Join(strings.FieldsFunc(cmp.Or(a.Because, givenReason(parsed)), unicode.IsControl), " ") // it is sent in an HTTP header
 	a.parser = parser
 	a.key = mintKey(parsed)
 	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
@@ -147,11 +144,15 @@ func run(ctx context.Context, args []string, a *app) int {
 	return exitOK
 }
 
-// expandShorthands rewrites the two forms that the grammar does not describe: a leading --version,
-// and takeover's --NAME-is-off. As a global flag, --version would be a flag of every command.
+// expandShorthands rewrites the forms that the grammar does not describe: no arguments, help, a leading --version, and
+// takeover's --NAME-is-off. As a global flag, --version would be a flag of every command.
 func expandShorthands(args []string) []string {
-	args = expandOffFlags(args)
-	if len(args) > 0 && args[0] == "--version" {
+	switch args = expandOffFlags(args); {
+	case len(args) == 0:
+		return []string{"--help"}
+	case args[0] == "help":
+		return append(args[1:], "--help")
+	case args[0] == "--version":
 		args[0] = "version"
 	}
 	return args
@@ -166,10 +167,14 @@ func Grammar() (*kong.Application, error) {
 	return parser.Model, nil
 }
 
-func newParser(grammar *root, a *app, exit func(int)) (*kong.Kong, error) {
-	parser, err := kong.New(grammar,
+func newParser(grammar *root, a *app, exit func(int), more ...kong.Option) (*kong.Kong, error) {
+	parser, err := kong.New(grammar, append(more,
 		kong.Name("tarn"),
-		kong.Description(description),
+		kong.Description(description+"\n\n"+conventions),
+		kong.ExplicitGroups(commandGroups),
+		helpVariables,
+		kong.Help(printHelp),
+		kong.PostBuild(addExamples),
 		kong.Writers(a.stdout, a.stderr),
 		kong.Exit(exit),
 		// Parse a negative number as a value, not as a flag: the server decides whether it is valid.
@@ -177,7 +182,7 @@ func newParser(grammar *root, a *app, exit func(int)) (*kong.Kong, error) {
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true, WrapUpperBound: 110}),
 		kong.Resolvers(envResolver(a.Env)),
 		decimals(),
-	)
+	)...)
 	if err != nil {
 		return nil, fmt.Errorf("build command line: %w", err)
 	}

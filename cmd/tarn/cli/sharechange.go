@@ -11,7 +11,7 @@ import (
 
 type resizeArgs struct {
 	waitFlags
-	Share string `arg:"" help:"Name or id of the share."`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 	Size  gib    `arg:"" help:"New size, such as 10 (GiB), 500G or 2T."`
 }
 
@@ -49,7 +49,7 @@ func (c *shareShrink) Run(ctx context.Context, a *app, api *client.Client) error
 }
 
 type shareSet struct {
-	Share       string   `arg:"" help:"Name or id of the share."`
+	Share       string   `arg:"" help:"Name, id, dataset or path of the share."`
 	Name        *string  `help:"New name."`
 	Description *string  `empty:"" help:"New description. An empty value removes the description."`
 	Public      *bool    `negatable:"" help:"Make the share visible to every project."`
@@ -110,7 +110,7 @@ func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type shareUnset struct {
-	Share string   `arg:"" help:"Name or id of the share."`
+	Share string   `arg:"" help:"Name, id, dataset or path of the share."`
 	Keys  []string `arg:"" help:"Metadata keys to remove."`
 }
 
@@ -200,7 +200,7 @@ func (v view[T]) resetStatus(ctx context.Context, a *app, ref, text string, idOf
 }
 
 type shareResetState struct {
-	Share  string `arg:"" help:"Name or id of the share."`
+	Share  string `arg:"" help:"Name, id, dataset or path of the share."`
 	Status string `arg:"" help:"New status, for example available or error."`
 }
 
@@ -228,7 +228,7 @@ type shareExportLocation struct {
 
 type shareExportLocationList struct {
 	watchFlags
-	Share string `arg:"" help:"Name or id of the share."`
+	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 }
 
 func (c *shareExportLocationList) Run(ctx context.Context, a *app, api *client.Client) error {

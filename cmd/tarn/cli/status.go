@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
@@ -28,7 +29,7 @@ func (c *statusCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 		if a.Output != "table" {
 			return a.PrintMachine(w, s)
 		}
-		return printStatus(a, w, s)
+		return printStatus(ctx, a, w, s)
 	})
 }
 
@@ -57,7 +58,7 @@ func anyNode(ctx context.Context, api *client.Client) *tarnv1.ControlNode {
 	return s.GetNode()
 }
 
-func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
+func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	fmt.Fprintf(w, "cluster %s  leader %s  term %d  index %d\n",
 		s.GetClusterId(), cmp.Or(s.GetLeaderAddress(), "none"), s.GetTerm(), s.GetAppliedIndex())
 	machines := len(s.GetRaftServers()) > 0 // Raft servers are hidden from project members
@@ -68,7 +69,7 @@ func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	fmt.Fprintf(w, "replicas  %d: %d active, %d in_sync, %d out_of_sync, %d in error\n", s.GetReplicas(),
 		s.GetReplicasActive(), s.GetReplicasInSync(), s.GetReplicasOutOfSync(), s.GetReplicasError())
 	fmt.Fprintf(w, "lag       worst %s, %d beyond their RPO; %d promotions running\n",
-		worstLag(s), s.GetMissedRpo(), s.GetPromotionsRunning())
+		a.worstLag(ctx, s), s.GetMissedRpo(), s.GetPromotionsRunning())
 	if s.GetLeaseWait() != nil {
 		fmt.Fprintf(w, "leases    run out at most %s after their last grant\n", s.GetLeaseWait().AsDuration())
 	}
@@ -112,9 +113,11 @@ func quorumLines(s *tarnv1.ClusterStatus) []string {
 	return append(lines, "no automatic failover with fewer than three control-plane nodes; `tarn setup --invite` adds a server or a witness")
 }
 
-func worstLag(s *tarnv1.ClusterStatus) string {
+func (a *app) worstLag(ctx context.Context, s *tarnv1.ClusterStatus) string {
 	if s.GetWorstLag() == nil {
 		return "none"
 	}
-	return durationText(s.GetWorstLag()) + " of " + s.GetWorstLagReplicaId()
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // there may be no leader
+	defer cancel()
+	return durationText(s.GetWorstLag()) + " of " + a.replicaName(ctx, s.GetWorstLagReplicaId())
 }

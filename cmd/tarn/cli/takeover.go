@@ -73,7 +73,7 @@ func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (*tarnv1.
 		return nil, nil
 	case c.isNamed(node.GetName()) || !other.GetSilent():
 		return nil, fail(exitRefused, "%s is not off: its control-plane node answers", strings.Join(c.Off, " or ")).
-			next("`tarn replica promote SHARE/HOST --wait` moves a share without loss")
+			next("`tarn promote SHARE --to HOST` moves a share without loss")
 	default:
 		fmt.Fprintf(a.stderr, "the control plane goes on without %s, which joins by itself when it is back\n", other.GetName())
 		return other, nil

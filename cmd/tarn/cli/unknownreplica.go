@@ -51,7 +51,7 @@ func unknownStateText(u *tarnv1.UnknownReplica) string {
 }
 
 type unknownList struct {
-	Share string `arg:"" optional:"" help:"Name or id of the share. Defaults to all shares."`
+	Share string `arg:"" optional:"" help:"Name, id, dataset or path of the share. Defaults to all shares."`
 	watchFlags
 }
 

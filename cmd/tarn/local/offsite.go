@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -58,9 +59,31 @@ func (b box) copies(ctx context.Context, a *App, share string) ([]offsite.Copy, 
 	return copiesOf(all, share)
 }
 
-// copiesOf returns those of the copies that are of the share with that name or id.
+// HomePaths returns, by dataset, the paths that the copies of an off-site host have at home. It returns nil on other
+// machines, and without root.
+func HomePaths(ctx context.Context) (paths map[string]string) {
+	_ = onBox(func(b box) error { // without them each copy still has its own mountpoint
+		all, _, err := b.Copies(ctx)
+		paths = map[string]string{}
+		for _, c := range all {
+			if !c.Divergent {
+				paths[c.Name] = c.Label.GetPath()
+			}
+		}
+		return err
+	})
+	return paths
+}
+
+// copiesOf returns those of the copies that are of the share with that name or id, or else with that dataset or path.
 func copiesOf(all []offsite.Copy, share string) ([]offsite.Copy, error) {
-	all = slices.DeleteFunc(slices.Clone(all), func(c offsite.Copy) bool { return c.ShareName != share && c.ShareID != share })
+	matches := func(c offsite.Copy) bool { return c.ShareName == share || c.ShareID == share }
+	if _, belowPool, _ := strings.Cut(path.Clean(share), "/"); !slices.ContainsFunc(all, matches) {
+		matches = func(c offsite.Copy) bool {
+			return c.Name == share || c.Label.GetPath() == path.Clean(share) || belowPool != "" && c.Label.GetDataset() == belowPool
+		}
+	}
+	all = slices.DeleteFunc(slices.Clone(all), func(c offsite.Copy) bool { return !matches(c) })
 	if len(all) == 0 {
 		return nil, command.Fail(command.ExitNotFound, "this host has no copy of share %q", share).Next("`tarn offsite list` has their names")
 	}

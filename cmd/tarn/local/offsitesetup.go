@@ -18,11 +18,11 @@ func checkContact(cfg agent.Config) install.Finding {
 	case err != nil:
 		f.Level, f.Text = install.Note, err.Error()
 	case ledger.Dropped:
-		f.Text, f.Fix = offsite.DroppedText, "if that was a mistake: systemctl restart tarn-agent; then at home: tarn replica create SHARE --only-host "+cfg.Name
+		f.Text, f.Fix = offsite.DroppedText, "if that was a mistake: systemctl restart tarn-agent; then at home: tarn replica create SHARE --to "+cfg.Name
 	default:
 		f.Level, f.Text = install.OK, "it has not removed this host"
 		if stopped := ledger.Stopped(); len(stopped) > 0 {
-			f.Level, f.Fix = install.Note, "`tarn offsite list` shows them; `tarn replica create SHARE --only-host "+cfg.Name+"` at home goes on from one"
+			f.Level, f.Fix = install.Note, "`tarn offsite list` shows them; `tarn replica create SHARE --to "+cfg.Name+"` at home goes on from one"
 			f.Text = fmt.Sprintf("it no longer updates the copies of %s, such as %q", command.Plural(len(stopped), "share"), stopped[0].ShareName)
 		}
 	}

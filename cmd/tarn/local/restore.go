@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"regexp"
 	"slices"
@@ -32,11 +33,15 @@ type RestoreCmd struct {
 // machines rejoin.
 func (c *RestoreCmd) Run(ctx context.Context, a *App) error {
 	d, err := readDaemons()
-	if err = cmp.Or(needRoot(), err); err != nil {
-		return err
+	if err = cmp.Or(needRoot(), err); err == nil && d.node == nil {
+		err = command.Fail(command.ExitNotFound, "this machine has no %s", install.NodeFile).Next("set it up under its former name with `tarn setup --pool POOL`, then repeat the command with --ca")
 	}
-	if d.node == nil {
-		return command.Fail(command.ExitNotFound, "this machine has no %s", install.NodeFile).Next("set it up under its former name with `tarn setup --pool POOL`, then repeat the command with --ca")
+	if mistake := c.checkIsBackup(); mistake != nil {
+		return command.Fail(command.ExitCode(cmp.Or(err, mistake)), "%w", mistake).
+			Next("`tarn file restore PATH` brings back a file or a directory, `tarn share revert SHARE --at TIME` an earlier state of a share, and `tarn recover` a lost share")
+	}
+	if err != nil {
+		return err
 	}
 	if err := c.restore(ctx, a, *d.node); err != nil {
 		return err
@@ -54,8 +59,24 @@ func (c *RestoreCmd) Run(ctx context.Context, a *App) error {
 		return err
 	}
 	a.PrintResult(i.Text(), "Shares are served again when every other server and witness of the cluster has run:\n  tarn setup --rejoin %s\n"+
-		"`tarn host orphans list` then has the shares that are newer than the backup; `tarn share manage DATASET --host HOST` takes one in.", i.Text())
+		"`tarn host orphans list` then has the shares that are newer than the backup; `tarn share manage DATASET --from HOST` takes one in.", i.Text())
 	return a.suggestRecovery(ctx)
+}
+
+// checkIsBackup refuses the name of a lost file or of a share, which people give when they mean another command.
+func (c *RestoreCmd) checkIsBackup() error {
+	f, err := os.Open(c.File)
+	if errors.Is(err, fs.ErrNotExist) {
+		return command.Fail(command.ExitNotFound, "%s does not exist; this command restores the control plane from a backup", command.FileWord(c.File))
+	}
+	if err != nil {
+		return nil // the restore reports it
+	}
+	defer f.Close() //nolint:errcheck // opened read-only
+	if !backup.IsBackup(f) {
+		return command.Fail(command.ExitRefused, "%s is no backup of the control plane", command.FileWord(c.File))
+	}
+	return nil
 }
 
 // suggestRecovery names the command that brings lost shares back, for each off-site host.

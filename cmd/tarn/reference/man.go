@@ -44,6 +44,7 @@ func commandPage(noun *kong.Node, date string) string {
 			b.WriteString(".SH COMMANDS\n")
 		}
 		fmt.Fprintf(&b, ".SS \"%s\"\n\\fB%s\\fR\n.PP\n%s\n", escape(node.FullPath()), escape(synopsis(node)), escape(node.Help))
+		writeExamples(&b, node)
 		writeOptions(&b, node)
 	}
 	fmt.Fprintf(&b, ".SH \"SEE ALSO\"\n\\fB%s\\fR(1) lists the global flags and the exit codes.\n", escape(noun.Parent.Name))
@@ -64,6 +65,14 @@ func writeHead(b *strings.Builder, node *kong.Node, date string) {
 			b.WriteString(".PP\n")
 		}
 		b.WriteString(escape(line) + "\n")
+	}
+	writeExamples(b, node)
+}
+
+func writeExamples(b *strings.Builder, node *kong.Node) {
+	for _, line := range exampleLines(node) {
+		command, comment, _ := strings.Cut(line, "  # ")
+		fmt.Fprintf(b, ".TP\n\\fB%s\\fR\n%s\\&\n", escape(strings.TrimSpace(command)), escape(comment))
 	}
 }
 

@@ -36,6 +36,9 @@ func Markdown(app *kong.Application) string {
 		if len(node.Children) == 0 {
 			fmt.Fprintf(&b, "\n```\n%s\n```\n", synopsis(node))
 		}
+		if lines := exampleLines(node); lines != nil {
+			fmt.Fprintf(&b, "\nExamples:\n\n```\n%s\n```\n", strings.Join(lines, "\n"))
+		}
 		writeCommandTable(&b, node)
 		writeOptionTable(&b, node)
 	}

@@ -44,6 +44,16 @@ func synopsis(node *kong.Node) string {
 	return strings.Join(append(words, "[flags]"), " ")
 }
 
+// exampleLines returns the examples in the help of a command, which are its indented lines.
+func exampleLines(node *kong.Node) (lines []string) {
+	for line := range strings.SplitSeq(node.Detail, "\n") {
+		if example, ok := strings.CutPrefix(line, "  "); ok {
+			lines = append(lines, example)
+		}
+	}
+	return lines
+}
+
 // options returns the arguments and visible flags that node itself declares.
 func options(node *kong.Node) []option {
 	var all []option

@@ -1,0 +1,142 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"tarn/cmd/tarn/command"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// maxIDs is the most ids that a list takes as its filter.
+const maxIDs = 1000
+
+// shareAt returns the share or member that has ref as the dataset or the path of one of its replicas. It reads all
+// replicas, so names and ids are tried first.
+func (a *app) shareAt(ctx context.Context, ref string) (*tarnv1.Share, error) {
+	place := path.Clean(ref)
+	replicas, err := a.replicas(ctx, &tarnv1.ListReplicasRequest{})
+	hosts, trees := map[string][]string{}, map[string]bool{}
+	for _, r := range replicas {
+		for _, own := range placesOf(r) {
+			if own == place {
+				hosts[r.GetShareId()] = append(hosts[r.GetShareId()], placeOf(r.GetHost(), r.GetAvailabilityZone()))
+			}
+			// A member may be mounted anywhere, and a container has no mountpoint.
+			if datasetOf(r) != "" && (strings.HasPrefix(place, own+"/") || path.IsAbs(place)) {
+				trees[r.GetShareId()] = true
+			}
+		}
+	}
+	if err == nil && len(hosts) == 0 {
+		err = a.findMembersAt(ctx, trees, place, hosts)
+	}
+	shares, unlisted := a.sharesByID(ctx, slices.Collect(maps.Keys(hosts)))
+	if err = cmp.Or(err, unlisted); err != nil {
+		return nil, err
+	}
+	var all []found[*tarnv1.Share]
+	for _, id := range slices.Sorted(maps.Keys(shares)) {
+		all = append(all, found[*tarnv1.Share]{shares[id], command.Printable(shares[id].GetName()) + ", on " + strings.Join(slices.Compact(hosts[id]), ", ")})
+	}
+	return pick("share", ref, all)
+}
+
+// placesOf returns the dataset and the mountpoint of a replica.
+func placesOf(r *tarnv1.Replica) []string {
+	return slices.DeleteFunc([]string{datasetOf(r), r.GetManagedFrom(), r.GetObserved().GetMountpoint()}, func(s string) bool { return s == "" })
+}
+
+// findMembersAt adds to hosts the members of those of the shares that are groups, if they have a dataset or a path.
+func (a *app) findMembersAt(ctx context.Context, ids map[string]bool, place string, hosts map[string][]string) error {
+	shares, err := a.sharesByID(ctx, slices.Collect(maps.Keys(ids)))
+	for _, s := range shares {
+		if s.GetPath() == place || containerPath(s) == place {
+			hosts[s.GetId()] = []string{placeOf(s.GetHost(), s.GetAvailabilityZone())}
+		}
+		if s.GetTree() == nil || err != nil {
+			continue
+		}
+		var active []*tarnv1.Replica
+		var parts map[string]*tarnv1.Share
+		active, parts, err = a.activeOfMembers(ctx, s)
+		for _, r := range active {
+			if slices.Contains(placesOf(r), place) || parts[r.GetShareId()].GetPath() == place {
+				hosts[r.GetShareId()] = []string{placeOf(r.GetHost(), r.GetAvailabilityZone())}
+			}
+		}
+	}
+	return err
+}
+
+// containerPath returns the mountpoint of the container at the root of a tree, or "".
+func containerPath(s *tarnv1.Share) string {
+	for _, c := range s.GetTree().GetContainers() {
+		if c.GetName() == "" {
+			return c.GetMountpoint()
+		}
+	}
+	return ""
+}
+
+// maxSingly is the most members that are fetched one by one, since a list by ids leaves members out.
+const maxSingly = 100
+
+// sharesByID returns those of the shares that the caller may see.
+func (a *app) sharesByID(ctx context.Context, ids []string) (map[string]*tarnv1.Share, error) {
+	all := map[string]*tarnv1.Share{}
+	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+	for some := range slices.Chunk(ids, maxIDs) {
+		page, err := a.api.Shares.ListShares(ctx, &tarnv1.ListSharesRequest{Ids: some, Limit: maxIDs})
+		if err != nil {
+			return all, err
+		}
+		for _, s := range page.GetShares() {
+			if slices.Contains(some, s.GetId()) { // an older node ignores the filter
+				all[s.GetId()] = s
+			}
+		}
+	}
+	ids = slices.DeleteFunc(ids, func(id string) bool { return all[id] != nil })
+	for _, id := range ids[:min(len(ids), maxSingly)] {
+		if s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id}); err == nil {
+			all[id] = s
+		}
+	}
+	return all, nil
+}
+
+// shareNames returns the names of shares for a table. A share that has none, or is not found, is left out.
+func (a *app) shareNames(ids []string) map[string]string {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*command.LeaderPatience)
+	defer cancel()
+	names := map[string]string{}
+	shares, _ := a.sharesByID(ctx, ids) // the table then shows the ids
+	for id, s := range shares {
+		if s.GetName() != "" {
+			names[id] = s.GetName()
+		}
+	}
+	return names
+}
+
+// replicaName returns SHARE/HOST for a message about a replica, or else its id.
+func (a *app) replicaName(ctx context.Context, id string) string {
+	r, err := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
+	if err != nil {
+		return id
+	}
+	s, _ := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
+	place := placeOf(r.GetHost(), r.GetAvailabilityZone())
+	if s.GetName() == "" || place == "" {
+		return id
+	}
+	if r.GetOffsite().GetLocal() {
+		place += "#" + r.GetPool()
+	}
+	return command.Printable(s.GetName() + "/" + place)
+}
