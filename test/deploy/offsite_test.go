@@ -250,10 +250,10 @@ func (s *site) destroyedMemberBack(s1 *server) {
 func seededDisk(s *site) {
 	s1, box := s.add("s1", 1, true), s.add("box", 9, true)
 	s1.sh("mkdir /var/disk; truncate -s 4G /var/disk/usb; zpool create usb /var/disk/usb; zfs create tank/photos; head -c 20M /dev/urandom >/tank/photos/file")
-	s1.sh("tarn setup --pool tank --pool usb; tarn share manage tank/photos --from s1 --name photos --type replicated --wait")
+	s1.sh("tarn setup --pool tank --pool usb")
 	s1.types("tarn setup --invite --offsite")
 	box.types("tarn setup --join TOKEN --pool tank")
-	s1.types("tarn replica create photos --to s1#usb --wait")
+	s1.types("tarn replicate tank/photos --to s1#usb")
 	s1.types("tarn pool eject usb")
 	box.feed("tar -C /var -x", s1.sh("tar -C /var -cS disk"))
 	box.types("zpool import usb", "import", "import -d /var/disk")

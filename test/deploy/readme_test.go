@@ -43,6 +43,8 @@ func (v *server) lostFile(other *server) {
 	other.types("tarn file restore /tank/home/ann --to /var/tmp")
 	other.sh("grep second /var/tmp/ann/q4.ods; ! zfs list | grep tarn-file")
 	v.sh("echo spoilt >/tank/home/ann/q4.ods")
+	v.types("tarn file restore FILE --at yesterday --overwrite", "FILE", "/tank/home/ann/q4.ods", "yesterday", good)
+	v.sh("grep second /tank/home/ann/q4.ods; echo spoilt >/tank/home/ann/q4.ods")
 	v.types("tarn share revert tank/home --at '1h ago' --wait", "1h ago", good)
 	v.sh("grep second /tank/home/ann/q4.ods")
 	v.until("tarn list | grep -v out_of_sync | grep home")

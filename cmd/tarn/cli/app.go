@@ -29,6 +29,9 @@ type app struct {
 	// staleAfter is client.Config.StaleAfter. It is set for commands that only read.
 	staleAfter time.Duration
 
+	// destroys is set for commands that take data from a share. The dataset of a copy does not name the share for them.
+	destroys bool
+
 	// dial opens the client. Tests replace it to use fake services.
 	dial func(a *app) (*client.Client, error)
 	api  *client.Client

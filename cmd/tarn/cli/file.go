@@ -38,7 +38,7 @@ type listedVersion struct {
 }
 
 func listed(v past.Version, s *past.State) listedVersion {
-	return listedVersion{State: s.Name, Time: s.Time, Dir: v.Dir, Size: v.Size, Modified: v.Modified, Present: v.Present, Deleted: v.Gone != nil}
+	return listedVersion{State: s.Name, Time: s.Time, Dir: v.Dir, Size: v.Size, Modified: v.Modified, Present: v.Present, Deleted: v.Deleted}
 }
 
 func (c *fileHistory) Run(ctx context.Context, a *app) error {
@@ -50,7 +50,12 @@ func (c *fileHistory) Run(ctx context.Context, a *app) error {
 		if err := a.printVersions(t, rows, isDir); err != nil || a.Quiet || a.Output != "table" {
 			return err
 		}
-		to := map[bool]string{false: " --to DIRECTORY"}[t.Live()]
+		to := ""
+		if !t.Live() {
+			to = " --to DIRECTORY"
+		} else if !isDir && !rows[len(rows)-1].Deleted {
+			to = " --overwrite"
+		}
 		switch {
 		case len(rows) == 0:
 			fmt.Fprintln(a.stderr, "no entry of this directory was deleted or changed")
@@ -79,7 +84,7 @@ func historyOf(ctx context.Context, t *past.Tree) (rows []listedVersion, isDir b
 	changes, err := t.Changes(ctx)
 	for _, change := range changes {
 		row := listed(change.Version, change.Last)
-		row.Name, row.Deleted = change.Name, change.Deleted
+		row.Name = change.Name
 		rows = append(rows, row)
 	}
 	return rows, true, err
@@ -147,9 +152,12 @@ func (c *fileRestore) Run(ctx context.Context, a *app) error {
 		if endProgress(); err != nil {
 			return err
 		}
-		when := stateText("", m.Time)
-		if m.State != nil {
+		when := cmp.Or(c.At.name, stateText(m.Name, m.Time))
+		if m.State != nil && !done.Members {
 			when = stateText(m.State.Name, m.State.Time)
+		}
+		if !t.Live() && done.Files > 0 {
+			defer fmt.Fprintln(a.stderr, "this is a copy's host; `rsync -aHAXS` takes the files to the active one with their attributes")
 		}
 		return c.report(a, t, done, when)
 	})
@@ -159,7 +167,10 @@ func (c *fileRestore) moment(ctx context.Context, t *past.Tree) (past.Moment, er
 	if c.At.given() {
 		return t.At(c.At.name, c.At.AsTime())
 	}
-	m, err := t.Earlier(ctx)
+	if c.Overwrite && c.To == "" && t.HasDir() {
+		return past.Moment{}, usage("--overwrite of a directory needs --at").next("`tarn file history %s` shows when its entries changed", fileWord(t.Path))
+	}
+	m, err := t.Earlier(ctx, c.To == "")
 	if errors.Is(err, past.ErrUnchanged) && c.To == "" {
 		return m, fail(exitNotFound, "%w of %s", err, fileWord(t.Path)).next("--at TIME brings back all that is missing since then, also further below")
 	}
@@ -263,9 +274,10 @@ func (a *app) nameOtherHosts(ctx context.Context, t *past.Tree, missing error) e
 		if err == nil {
 			hint = ""
 		}
+		there := map[bool]string{true: fileWord(t.Path), false: "PATH, with the mountpoint of its copy"}[s.GetPath() != ""]
 		for _, h := range s.GetHistories() {
 			if since := h.GetExtent().GetSince(); since != nil && since.AsTime().Before(t.Oldest()) {
-				hint = fmt.Sprintf("%s has states back to %s. There, as root: tarn file history %s", placeOf(h.GetHost(), h.GetAvailabilityZone()), localText(since), fileWord(t.Path))
+				hint = fmt.Sprintf("%s has states back to %s. There, as root: tarn file history %s", placeOf(h.GetHost(), h.GetAvailabilityZone()), localText(since), there)
 			}
 		}
 	}

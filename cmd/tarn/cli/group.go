@@ -85,7 +85,7 @@ func (a *app) printGroup(ctx context.Context, group *tarnv1.Share) error {
 				problems = append(problems, fmt.Sprintf("%s on %s: %s", m.GetName(), placeOf(r.GetHost(), r.GetAvailabilityZone()), why))
 			}
 			if !isActive(r) {
-				copies = append(copies, copyText(r))
+				copies = append(copies, copyText(r, answer.GetReplicas()))
 			}
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", command.Printable(m.GetName()), enumText(m.GetStatus()), display.ServedWord(m.GetServing()),
@@ -110,8 +110,8 @@ func placeOf(fullName, zone string) string {
 	return cmp.Or(host, zone)
 }
 
-func copyText(r *tarnv1.Replica) string {
-	text := placeOf(r.GetHost(), r.GetAvailabilityZone()) + " " + enumText(r.GetReplicaState())
+func copyText(r *tarnv1.Replica, all []*tarnv1.Replica) string {
+	text := display.PlaceAmong(r, all) + " " + enumText(r.GetReplicaState())
 	if isAway(r) {
 		text += ", away"
 	}

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/alecthomas/kong"
 )
@@ -98,11 +99,15 @@ func onlyReads(node *kong.Node) bool {
 	return slices.Contains([]string{"list", "show", "status", "history", "doctor", "version"}, node.Name) || node.Parent.Name == "file"
 }
 
-// givenReason returns the value of --reason, unless the command has the default.
+// maxReason is the limit of the header with the reason, in bytes. The reason of a request itself may be longer.
+const maxReason = 255
+
+// givenReason returns the value of --reason as a header can carry it, or "" if the flag was not given.
 func givenReason(parsed *kong.Context) string {
 	for _, p := range parsed.Path {
 		if p.Flag != nil && p.Flag.Name == "reason" && reflect.Indirect(p.Flag.Target).Kind() == reflect.String {
-			return reflect.Indirect(p.Flag.Target).String()
+			text := strings.Join(strings.FieldsFunc(reflect.Indirect(p.Flag.Target).String(), func(r rune) bool { return !unicode.IsPrint(r) }), " ")
+			return strings.TrimSpace(strings.ToValidUTF8(text[:min(len(text), maxReason)], ""))
 		}
 	}
 	return ""

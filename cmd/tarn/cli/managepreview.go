@@ -101,6 +101,9 @@ func (c *replicaCreate) findInto(ctx context.Context, a *app, shareID string) {
 	}
 	p, _ := a.api.Replicas.ManageReplicaPreview(ctx, &tarnv1.ManageReplicaPreviewRequest{ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.Into, MaxWait: c.wait()})
 	if p.GetFinding().GetSnapshots() > 0 {
+		fmt.Fprintf(a.stderr, "%s exists, and is taken as the copy\n", c.Into)
+	}
+	if p.GetFinding().GetSnapshots() > 0 || c.DryRun {
 		c.FromDataset, c.Into = c.Into, ""
 	}
 }

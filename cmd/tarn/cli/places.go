@@ -23,7 +23,7 @@ func (a *app) shareAt(ctx context.Context, ref string) (*tarnv1.Share, error) {
 	hosts, trees := map[string][]string{}, map[string]bool{}
 	for _, r := range replicas {
 		for _, own := range placesOf(r) {
-			if own == place {
+			if own == place && (isActive(r) || !a.destroys) {
 				hosts[r.GetShareId()] = append(hosts[r.GetShareId()], placeOf(r.GetHost(), r.GetAvailabilityZone()))
 			}
 			// A member may be mounted anywhere, and a container has no mountpoint.
@@ -32,7 +32,7 @@ func (a *app) shareAt(ctx context.Context, ref string) (*tarnv1.Share, error) {
 			}
 		}
 	}
-	if err == nil && len(hosts) == 0 {
+	if err == nil {
 		err = a.findMembersAt(ctx, trees, place, hosts)
 	}
 	shares, unlisted := a.sharesByID(ctx, slices.Collect(maps.Keys(hosts)))
@@ -48,14 +48,14 @@ func (a *app) shareAt(ctx context.Context, ref string) (*tarnv1.Share, error) {
 
 // placesOf returns the dataset and the mountpoint of a replica.
 func placesOf(r *tarnv1.Replica) []string {
-	return slices.DeleteFunc([]string{datasetOf(r), r.GetManagedFrom(), r.GetObserved().GetMountpoint()}, func(s string) bool { return s == "" })
+	return slices.DeleteFunc([]string{datasetOf(r), r.GetObserved().GetMountpoint()}, func(s string) bool { return s == "" })
 }
 
 // findMembersAt adds to hosts the members of those of the shares that are groups, if they have a dataset or a path.
 func (a *app) findMembersAt(ctx context.Context, ids map[string]bool, place string, hosts map[string][]string) error {
 	shares, err := a.sharesByID(ctx, slices.Collect(maps.Keys(ids)))
 	for _, s := range shares {
-		if s.GetPath() == place || containerPath(s) == place {
+		if hosts[s.GetId()] == nil && (s.GetPath() == place || containerPath(s) == place) {
 			hosts[s.GetId()] = []string{placeOf(s.GetHost(), s.GetAvailabilityZone())}
 		}
 		if s.GetTree() == nil || err != nil {
@@ -65,7 +65,7 @@ func (a *app) findMembersAt(ctx context.Context, ids map[string]bool, place stri
 		var parts map[string]*tarnv1.Share
 		active, parts, err = a.activeOfMembers(ctx, s)
 		for _, r := range active {
-			if slices.Contains(placesOf(r), place) || parts[r.GetShareId()].GetPath() == place {
+			if hosts[r.GetShareId()] == nil && (slices.Contains(placesOf(r), place) || parts[r.GetShareId()].GetPath() == place) {
 				hosts[r.GetShareId()] = []string{placeOf(r.GetHost(), r.GetAvailabilityZone())}
 			}
 		}

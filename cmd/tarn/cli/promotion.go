@@ -16,6 +16,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
+// briefWait is how long a promotion may wait, as for a unit to stop, before the reason is worth showing.
+const briefWait = 500 * time.Millisecond
+
 // awaitActive waits for the promotion opID to end. After a forced promotion it prints the loss report.
 func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replica, opID string) (*tarnv1.Replica, error) {
 	var op *tarnv1.Promotion
@@ -29,6 +32,9 @@ func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replic
 			return progress{}, err
 		}
 		p, err := promotionProgress(op, r)
+		if time.Since(start) < briefWait && op.GetOutcome() == tarnv1.PromotionOutcome_PROMOTION_OUTCOME_RUNNING && notableWait(op) != "" {
+			p.text = display.PromotionStep(promotion.Step(op))
+		}
 		if errors.Is(err, errPromotionEnded) {
 			a.Pending = command.Pending{}
 			return p, a.explainCancelled(ctx, r, err)

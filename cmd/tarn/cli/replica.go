@@ -238,7 +238,8 @@ func syncProgress(p progress, r *tarnv1.Replica) progress {
 type replicaList struct {
 	pageFlags
 	watchFlags
-	Share            string `aliases:"share-id" help:"List only those of this share (name or id)."`
+	Of               string `arg:"" optional:"" name:"share" help:"The same as --share."`
+	Share            string `aliases:"share-id" help:"List only those of this share."`
 	Host             string `help:"List only replicas on this host (name or id); operators only."`
 	ReplicaState     string `help:"List only this replica state: active, in_sync, out_of_sync or error."`
 	Status           string `help:"List only this status, such as available."`
@@ -258,7 +259,7 @@ func (c *replicaList) request(ctx context.Context, a *app) (*tarnv1.ListReplicas
 		Consistency: c.consistency(), AllProjects: c.All, Host: c.Host,
 		ReplicaState: state, Status: status, AvailabilityZone: c.AvailabilityZone,
 	}
-	req.ShareId, err = optionalID(ctx, c.Share, a.share)
+	req.ShareId, err = optionalID(ctx, cmp.Or(c.Share, c.Of), a.share)
 	return req, err
 }
 

@@ -27,7 +27,7 @@ type promoteFlags struct {
 	AtOnce           bool           `help:"In a planned promotion, stop the active replica immediately, however far this replica lags. Writes are refused until it has caught up."`
 	Force            bool           `help:"Promote even if the active replica cannot stop and send its last writes. Any data that it can still send are sent first."`
 	MaxLoss          *time.Duration `help:"With --force: refuse to lose writes older than this." placeholder:"DURATION"`
-	Reason           string         `help:"Required with --force: the reason, which is recorded in the audit log and in the loss report."`
+	Reason           string         `help:"Reason, which is recorded in the audit log and in a loss report. Required with --force."`
 	FromSnapshot     string         `help:"With --force: continue from exactly the snapshot with this GUID, or fail." placeholder:"GUID"`
 	LoseSnapshot     []string       `sep:"none" help:"With --force: accept the loss of the snapshot with this GUID, although other replicas had it; repeatable." placeholder:"GUID"`
 	AttestHostIsDown bool           `help:"With --force: attest that you have made sure that the active replica's host is off. Audited; operators only."`
@@ -35,9 +35,9 @@ type promoteFlags struct {
 }
 
 func (c *promoteFlags) request(id string) (*tarnv1.PromoteReplicaRequest, error) {
-	forceOnly := c.MaxLoss != nil || c.Reason != "" || c.AttestHostIsDown || c.FromSnapshot != "" || len(c.LoseSnapshot) > 0
+	forceOnly := c.MaxLoss != nil || c.AttestHostIsDown || c.FromSnapshot != "" || len(c.LoseSnapshot) > 0
 	if forceOnly && !c.Force {
-		return nil, usage("--max-loss, --reason, --from-snapshot, --lose-snapshot and --attest-host-is-down need --force")
+		return nil, usage("--max-loss, --from-snapshot, --lose-snapshot and --attest-host-is-down need --force")
 	}
 	req := &tarnv1.PromoteReplicaRequest{Id: id, OpId: c.OpID, AtOnce: c.AtOnce, Force: c.Force, AttestHostIsDown: c.AttestHostIsDown}
 	if c.QuiesceWaitTime != 0 {

@@ -125,7 +125,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	}
 	req := answer.GetRequest()
 	if answer.GetPlan() == nil {
-		fmt.Fprintf(a.stderr, "%s on %s has become share %s already\n", c.Dataset, req.GetFromHost(), command.Printable(cmp.Or(answer.GetShare().GetName(), answer.GetShare().GetId())))
+		fmt.Fprintf(a.stderr, "%s on %s has become share %s already, and gets its copy on %s\n", c.Dataset, req.GetFromHost(), command.Printable(cmp.Or(answer.GetShare().GetName(), answer.GetShare().GetId())), c.To)
 		return answer, c.confirmPolicy(ctx, a, answer.GetShare(), req.GetKeep())
 	}
 	c.printPlan(a.stderr, req, answer.GetPlan())
@@ -163,6 +163,9 @@ func (c *replicateCmd) complete(ctx context.Context, a *app, req *tarnv1.Replica
 		if _, err := a.setKeep(ctx, r, c.KeepCopy, keepFlags{YesFlag: c.YesFlag}); err != nil {
 			return err
 		}
+	}
+	if r.GetOffsite().GetLocal() {
+		fmt.Fprintf(a.stderr, "a local copy is updated about every five minutes, and is a problem when it is %s behind\n", durationText(r.GetOffsite().GetRpo()))
 	}
 	a.SetPending("the copy is made all the same", "the same command goes on waiting")
 	if _, err = a.awaitInSync(ctx, flags, r.GetId()); err != nil {

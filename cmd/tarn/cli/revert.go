@@ -52,6 +52,7 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	} else if len(lineage) > 0 {
 		a.reportChosenState(c.At, lineage[len(lineage)-1].GetBaseTakenAt())
 	}
+	fmt.Fprintf(a.stderr, "the newer data are kept aside on each host, until `tarn replica divergent purge %s --reason WHY`\n", shellWord(c.Share))
 	if c.Wait {
 		if s, err = c.await(ctx, a, s); err != nil {
 			return err

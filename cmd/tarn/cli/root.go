@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -129,6 +130,7 @@ func run(ctx context.Context, args []string, a *app) int {
 	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
 		a.staleAfter = command.LeaderPatience
 	}
+	a.destroys = slices.Contains([]string{"share delete", "share unmanage", "share revert"}, strings.TrimSpace(commandPath(parsed, nil)))
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	err = parsed.BindToProvider(a.client)
 	if err == nil {

@@ -80,7 +80,7 @@ func copiesOf(all []offsite.Copy, share string) ([]offsite.Copy, error) {
 	matches := func(c offsite.Copy) bool { return c.ShareName == share || c.ShareID == share }
 	if _, belowPool, _ := strings.Cut(path.Clean(share), "/"); !slices.ContainsFunc(all, matches) {
 		matches = func(c offsite.Copy) bool {
-			return c.Name == share || c.Label.GetPath() == path.Clean(share) || belowPool != "" && c.Label.GetDataset() == belowPool
+			return c.Name == share || c.Label.GetPath() == path.Clean(share) || belowPool != "" && !path.IsAbs(share) && c.Label.GetDataset() == belowPool
 		}
 	}
 	all = slices.DeleteFunc(slices.Clone(all), func(c offsite.Copy) bool { return !matches(c) })

@@ -193,8 +193,8 @@ func printRemains(w io.Writer, d *agent.Departure, bound []string) {
 	}
 	for _, base := range d.Bases() {
 		pool := path.Dir(base)
-		fmt.Fprintf(w, "remaining: tarn's snapshots, which another tool can go on from. This destroys them:\n  zfs list -H -r -t snapshot -o name %s | grep -E '@tarn([.]|-final-)' | xargs -r -d '\\n' -n 1 zfs destroy\n", display.ShellWord(pool))
 		fmt.Fprintf(w, "remaining: %s, with the shares that tarn created and the divergent copies. Look at them with `zfs list -r %[1]s` before you destroy it\n", display.ShellWord(base))
+		fmt.Fprintf(w, "remaining: tarn's snapshots, which another tool can go on from. Once the divergent copies are destroyed, this destroys them:\n  zfs list -H -r -t snapshot -o name %s | grep -E '@tarn([.]|-final-)' | xargs -r -d '\\n' -n 1 zfs destroy\n", display.ShellWord(pool))
 	}
 }
 
@@ -205,8 +205,8 @@ func printEnding(w io.Writer, d *agent.Departure, ending *tarnv1.LeaveResponse) 
 	}
 	for _, s := range ending.GetShares() {
 		fmt.Fprintf(w, "share %s ends in the cluster", command.Printable(cmp.Or(s.GetName(), s.GetId())))
-		if id := s.GetCopyReplicaId(); id != "" {
-			fmt.Fprintf(w, ", and its copies stay as they are, unmounted; to go on with it elsewhere, first run `tarn replica promote %s --wait`", id)
+		if s.GetCopyReplicaId() != "" {
+			fmt.Fprintf(w, ", and its copies stay as they are, unmounted; to go on with it elsewhere, first run `tarn promote %s`", display.ShellWord(cmp.Or(s.GetName(), s.GetId())))
 		}
 		fmt.Fprintln(w)
 	}

@@ -1,7 +1,6 @@
 package past
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -11,20 +10,17 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"tarn/cmd/tarn/command"
 	"tarn/zfs"
 )
 
 // Change is an entry of a directory that was deleted or changed. Its Version is the newest one that differs from the
 // present, and has only Last of the states.
 type Change struct {
-	Name    string
-	Deleted bool
+	Name string
 	Version
 }
 
@@ -127,7 +123,9 @@ func (c *comparison) compareEntry(s *State, e entry) {
 		c.equal.Store(key, nil)
 		return
 	}
-	c.note(Change{e.name, err != nil, newVersion(s, e)})
+	v := newVersion(s, e)
+	v.Deleted = err != nil
+	c.note(Change{e.name, v})
 }
 
 // compareMember treats the top directory of a member like any other subdirectory.
@@ -166,81 +164,4 @@ func newestEarlier(all []Version) (Version, bool) {
 		}
 	}
 	return Version{}, false
-}
-
-// IsDir reports whether the path is a container, or a directory in the newest of its versions.
-func (t *Tree) IsDir(all []Version) bool {
-	return len(all) > 0 && all[len(all)-1].Dir || len(all) == 0 && len(t.below) > 0
-}
-
-// ErrUnchanged means that no state has an earlier version.
-var ErrUnchanged = errors.New("no state on this machine has an earlier version")
-
-// Earlier returns the moment of the newest earlier version: the newest one that differs from the present file, or the
-// newest state with an entry that the present directory has lost or changed. On a copy it returns the newest version.
-// With ErrUnchanged the moment is that of the present version.
-func (t *Tree) Earlier(ctx context.Context) (Moment, error) {
-	all, err := t.Versions(ctx)
-	if err != nil || len(all) == 0 && !t.IsDir(all) {
-		return Moment{}, cmp.Or(err, t.NeverThere())
-	}
-	newest := Moment{Time: time.Now()}
-	if len(all) > 0 {
-		newest = t.momentOf(all[len(all)-1].Last)
-	}
-	now, missing, err := t.onDisk(t.Path)
-	if !t.own.live || err != nil || missing {
-		return newest, nil
-	}
-	if now.isDir() && t.IsDir(all) {
-		return t.lastChange(ctx, newest)
-	}
-	if v, ok := newestEarlier(all); ok {
-		return t.momentOf(v.Last), nil
-	}
-	return newest, ErrUnchanged
-}
-
-// lastChange returns the moment of the newest state that has a deleted entry of the directory, or else a changed
-// file, or else a changed subdirectory.
-func (t *Tree) lastChange(ctx context.Context, newest Moment) (Moment, error) {
-	changes, err := t.Changes(ctx)
-	if err != nil || len(changes) == 0 {
-		return newest, cmp.Or(err, ErrUnchanged)
-	}
-	last := changes[0]
-	for _, c := range changes {
-		if c.weight() > last.weight() || c.weight() == last.weight() && t.isNewer(c.Last, last.Last) {
-			last = c
-		}
-	}
-	if !slices.Contains(t.own.states, last.Last) { // it is a member's
-		return Moment{t.own.stateAt(last.Last.Time), last.Last.Time}, nil
-	}
-	return t.momentOf(last.Last), nil
-}
-
-func (c Change) weight() int {
-	switch {
-	case c.Deleted:
-		return 2
-	case !c.Dir:
-		return 1
-	}
-	return 0
-}
-
-// momentOf returns the moment of one of the own states. The newest one holds until now, since an idle file system gets
-// no further snapshots.
-func (t *Tree) momentOf(s *State) Moment {
-	if s.Time.IsZero() || s == t.own.states[len(t.own.states)-1] {
-		return Moment{s, time.Now()}
-	}
-	return Moment{s, s.Time}
-}
-
-// NeverThere returns the error for a path that no state has.
-func (t *Tree) NeverThere() error {
-	return command.Fail(command.ExitNotFound, "%w has %s", ErrNoState, command.FileWord(t.Path)).
-		Next("`tarn file history %s` lists the deleted entries of its directory", command.FileWord(filepath.Dir(t.Path)))
 }

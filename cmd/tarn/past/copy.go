@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -84,7 +83,44 @@ func (c *copier) copySpecial(source entry, from string, into *os.File, name stri
 	if err != nil {
 		return err
 	}
-	return cmp.Or(c.setAttributes(source, from, made), made.Close())
+	defer made.Close() //nolint:errcheck // it was only looked at
+	var st unix.Stat_t
+	if err := unix.Fstat(fd(made), &st); err != nil || st.Mode&unix.S_IFMT != source.kind() || st.Rdev != source.Rdev || st.Nlink != 1 {
+		return cmp.Or(err, errSwapped)
+	}
+	return c.setAttributes(source, from, made)
+}
+
+var errSwapped = errors.New("somebody has replaced the new entry")
+
+// makeDir creates and opens a directory that only the caller can enter. With exposed, other users may be able to replace
+// it between the two steps, so it has to be empty and have the owner that the caller's files get. On NFS that may be nobody.
+func makeDir(into *os.File, name string, exposed bool) (*os.File, error) {
+	if err := unix.Mkdirat(fd(into), name, 0o700); err != nil {
+		return nil, err
+	}
+	made, err := openDir(into, name)
+	if err != nil || !exposed {
+		return made, err
+	}
+	self, err := statIn(made, ".")
+	if err == nil && (!self.isEmptyDir() || self.Mode&0o077 != 0 || !trusted(self.Uid) && !createsAs(made, self.Uid)) {
+		err = errSwapped
+	}
+	if err != nil {
+		return nil, errors.Join(err, made.Close())
+	}
+	return made, nil
+}
+
+// createsAs reports whether a new file in dir gets an owner.
+func createsAs(dir *os.File, uid uint32) bool {
+	probe, err := openIn(dir, TempPrefix, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
+	if err != nil {
+		return false
+	}
+	info, err := probe.Stat()
+	return errors.Join(err, probe.Close(), unix.Unlinkat(fd(dir), TempPrefix, 0)) == nil && ownerOf(info) == uid
 }
 
 // setAttributes gives an open entry the owner, extended attributes, mode and times of source, as far as the caller may.
@@ -99,7 +135,7 @@ func (c *copier) setAttributes(source entry, from string, made *os.File) error {
 		mode &^= unix.S_ISUID | unix.S_ISGID
 	}
 	if source.kind() != unix.S_IFLNK {
-		lost = errors.Join(lost, copyXattrs(procPath(source.dir)+"/"+source.name, path), unix.Chmod(path, mode))
+		lost = errors.Join(lost, copyXattrs(source, path), unix.Chmod(path, mode))
 	}
 	lost = errors.Join(lost, unix.UtimesNano(path, []unix.Timespec{source.Atim, source.Mtim}))
 	if errors.Is(lost, unix.ENOSPC) || errors.Is(lost, unix.EDQUOT) || errors.Is(lost, unix.EIO) {
@@ -115,37 +151,19 @@ func (c *copier) setAttributes(source entry, from string, made *os.File) error {
 var posixACLs = []string{"system.posix_acl_access", "system.posix_acl_default"}
 
 // copyXattrs copies the extended attributes. Those include the ACLs, which come last, since they may end the right to write.
-func copyXattrs(from, to string) (lost error) {
-	list, err := readXattr(func(buf []byte) (int, error) { return unix.Llistxattr(from, buf) })
-	if err != nil && !errors.Is(err, unix.ENOTSUP) {
-		return err
-	}
-	names := strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+func copyXattrs(source entry, to string) error {
+	all, lost := source.xattrs()
 	for _, name := range posixACLs {
 		_ = unix.Removexattr(to, name) // it fails if there is none
 	}
-	isACL := func(name string) bool { return strings.HasPrefix(name, "system.") }
-	for _, name := range append(slices.DeleteFunc(slices.Clone(names), isACL), slices.DeleteFunc(names, func(n string) bool { return !isACL(n) })...) {
-		value, err := readXattr(func(buf []byte) (int, error) { return unix.Lgetxattr(from, name, buf) })
-		if err == nil {
-			err = unix.Setxattr(to, name, value, 0)
-		}
-		if !errors.Is(err, unix.ENODATA) {
-			lost = errors.Join(lost, err)
+	for _, acls := range []bool{false, true} {
+		for name, value := range all {
+			if strings.HasPrefix(name, "system.") == acls {
+				lost = errors.Join(lost, unix.Setxattr(to, name, value, 0))
+			}
 		}
 	}
 	return lost
-}
-
-// readXattr calls read once for the size, and once for the data.
-func readXattr(read func([]byte) (int, error)) ([]byte, error) {
-	size, err := read(nil)
-	if err != nil || size == 0 {
-		return nil, err
-	}
-	buf := make([]byte, size)
-	size, err = read(buf)
-	return buf[:max(size, 0)], err
 }
 
 // flush writes a new entry, and all below it, to disk. It does nothing if the entry's mode keeps the caller out.

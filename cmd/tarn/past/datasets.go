@@ -56,11 +56,10 @@ func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths m
 	}
 	t.own = cmp.Or(t.below[own], &fileSystem{dir: t.Path})
 	delete(t.below, own)
-	maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return len(f.states) == 0 && f.unreadable == nil })
-	switch {
-	case len(t.own.states) > 0 || t.own.unreadable != nil:
-	case len(t.below) > 0: // a container
-		t.own.live = slices.ContainsFunc(slices.Collect(maps.Values(t.below)), func(f *fileSystem) bool { return f.live })
+	switch members := slices.Collect(maps.Values(t.below)); {
+	case t.own.hasStates():
+	case slices.ContainsFunc(members, (*fileSystem).hasStates): // a container
+		t.own.live = slices.ContainsFunc(members, func(f *fileSystem) bool { return f.live && f.hasStates() })
 	case own != "" && isShare(byDir[own][0]):
 		t.own.unreadable = noSnapshots(own)
 	default:

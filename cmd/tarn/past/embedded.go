@@ -14,7 +14,7 @@ import (
 // fromEmbedded takes the states from a pool of the embedded storage, if the path lies in one of the caller's.
 func (t *Tree) fromEmbedded() (found bool, err error) {
 	for _, dir := range ancestors(t.Path) {
-		if info, err := os.Lstat(filepath.Dir(dir)); err == nil && trusted(info) && dirzfs.IsMountDir(dir) && dir != t.Path {
+		if info, err := os.Lstat(filepath.Dir(dir)); err == nil && trusted(ownerOf(info)) && dirzfs.IsMountDir(dir) && dir != t.Path {
 			return true, t.readEmbedded(dir)
 		}
 	}

@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -87,13 +88,47 @@ func (e entry) list() (dir *os.File, names []string, err error) {
 		return nil, nil, errors.Join(err, dir.Close())
 	}
 	slices.Sort(names)
-	return dir, slices.DeleteFunc(names, func(name string) bool { return name == controlDir }), nil
+	return dir, names, nil
+}
+
+func (e entry) isEmptyDir() bool {
+	dir, names, err := e.list()
+	return err == nil && dir.Close() == nil && len(names) == 0
 }
 
 func (e entry) readlink() (string, error) {
 	buf := make([]byte, unix.PathMax)
 	n, err := unix.Readlinkat(fd(e.dir), e.name, buf)
 	return string(buf[:max(n, 0)]), err
+}
+
+// xattrs returns the extended attributes that the caller may read. They include the ACLs.
+func (e entry) xattrs() (all map[string][]byte, unread error) {
+	path := procPath(e.dir) + "/" + e.name
+	list, err := readXattr(func(buf []byte) (int, error) { return unix.Llistxattr(path, buf) })
+	if err != nil && !errors.Is(err, unix.ENOTSUP) {
+		return nil, err
+	}
+	all = map[string][]byte{}
+	for name := range strings.FieldsFuncSeq(string(list), func(r rune) bool { return r == 0 }) {
+		if value, err := readXattr(func(buf []byte) (int, error) { return unix.Lgetxattr(path, name, buf) }); err == nil {
+			all[name] = value
+		} else if !errors.Is(err, unix.ENODATA) {
+			unread = err
+		}
+	}
+	return all, unread
+}
+
+// readXattr calls read once for the size, and once for the data.
+func readXattr(read func([]byte) (int, error)) ([]byte, error) {
+	size, err := read(nil)
+	if err != nil || size == 0 {
+		return nil, err
+	}
+	buf := make([]byte, size)
+	size, err = read(buf)
+	return buf[:max(size, 0)], err
 }
 
 // untouched reports whether two entries are one inode, which nothing has changed between them.
@@ -105,7 +140,7 @@ func untouched(a, b entry) bool {
 const maxCompared = 64 << 20
 
 // same reports whether two entries are the same version. A program can set a file's time back after a change, so the
-// content decides if all else is equal and the inode was touched.
+// content and the extended attributes decide if all else is equal and the inode was touched.
 func same(a, b entry) bool {
 	switch {
 	case a.Mode != b.Mode || a.Uid != b.Uid || a.Gid != b.Gid || a.Mtim != b.Mtim || !a.isDir() && a.Size != b.Size:
@@ -117,7 +152,9 @@ func same(a, b entry) bool {
 		y, _ := b.readlink()
 		return x == y
 	}
-	return a.kind() != unix.S_IFREG || a.Size <= maxCompared && sameContent(a, b)
+	x, _ := a.xattrs()
+	y, _ := b.xattrs()
+	return maps.EqualFunc(x, y, bytes.Equal) && (a.kind() != unix.S_IFREG || a.Size <= maxCompared && sameContent(a, b))
 }
 
 func sameContent(a, b entry) bool {
@@ -138,54 +175,4 @@ func sameContent(a, b entry) bool {
 			return equal && (errors.Is(end, io.EOF) || errors.Is(end, io.ErrUnexpectedEOF))
 		}
 	}
-}
-
-// maxLinks is the kernel's limit for the symbolic links in a path.
-const maxLinks = 40
-
-// resolve makes a path absolute, and replaces the symbolic links of root and of the caller in it. With last that
-// includes its last name. The links of other users stay, and are never followed.
-func resolve(path string, last bool) (string, error) {
-	if !filepath.IsAbs(path) {
-		cwd, err := unix.Getwd()
-		if err != nil {
-			return "", fmt.Errorf("the working directory is gone, so give the whole path: %w", err)
-		}
-		path = cwd + "/" + path
-	}
-	done, links := "/", 0
-	for names := below("/", path); len(names) > 0; {
-		next := filepath.Join(done, names[0])
-		target, isLink := trustedLink(next)
-		if names = names[1:]; !isLink || len(names) == 0 && !last {
-			done = next
-			continue
-		}
-		if links++; links > maxLinks {
-			return "", &fs.PathError{Op: "resolve", Path: path, Err: unix.ELOOP}
-		}
-		if names = append(below("", target), names...); filepath.IsAbs(target) {
-			done = "/"
-		}
-	}
-	return done, nil
-}
-
-// trustedLink returns the target of a symbolic link that belongs to root or to the caller.
-func trustedLink(path string) (target string, ok bool) {
-	link, err := openIn(nil, path, unix.O_PATH)
-	if err != nil {
-		return "", false
-	}
-	defer link.Close() //nolint:errcheck // it was only looked at
-	if info, err := link.Stat(); err != nil || info.Mode()&fs.ModeSymlink == 0 || !trusted(info) {
-		return "", false
-	}
-	target, err = entry{dir: link}.readlink()
-	return target, err == nil
-}
-
-func trusted(info fs.FileInfo) bool {
-	st, ok := info.Sys().(*syscall.Stat_t)
-	return ok && (st.Uid == 0 || int(st.Uid) == os.Geteuid())
 }

@@ -75,7 +75,7 @@ func open(t testing.TB, path string) *Tree {
 func restore(t testing.TB, path, to string, overwrite bool) (Result, error) {
 	t.Helper()
 	tree := open(t, path)
-	m, err := tree.Earlier(t.Context())
+	m, err := tree.Earlier(t.Context(), to == "" && !overwrite)
 	if err != nil {
 		return Result{}, err
 	}
@@ -116,7 +116,7 @@ func TestVersions(t *testing.T) {
 	must(t, err)
 	var got []string
 	for _, v := range all {
-		got = append(got, fmt.Sprint(v.First.Time.Hour(), v.Last.Time.Hour(), v.Size, v.Gone != nil, v.Present))
+		got = append(got, fmt.Sprint(v.First.Time.Hour(), v.Last.Time.Hour(), v.Size, v.Deleted, v.Present))
 	}
 	equal(t, strings.Join(got, "; "), "1 2 4 false false; 3 3 4 true false; 5 5 6 false true")
 
@@ -237,8 +237,24 @@ func TestLinksOfUsersAreNotFollowed(t *testing.T) {
 	refused(t, err, command.ExitRefused, "symbolic link")
 	_, err = restore(t, s.dir+"/ann/peek/f", t.TempDir(), true)
 	refused(t, err, command.ExitNotFound, "no state")
-	equal(t, len(s.restore("ann", true).Kept), 1)
+	equal(t, len(s.restore("ann", true).Unread), 1)
+	shell(t, outside, "ln -s . "+s.dir+"/up; chown -h 1234 "+s.dir+"/up")
+	_, err = restore(t, s.dir+"/ann/docs/g", s.dir+"/up/roots/g", false) // root's link behind a user's
+	refused(t, err, command.ExitRefused, "symbolic link")
 	equal(t, shell(t, outside, "ls; cat f"), "f\nsecret")
+}
+
+func TestDirectoriesOfOtherUsersGetNothing(t *testing.T) {
+	testenv.Root(t)
+	s, to := newShare(t), t.TempDir()
+	s.after(1, "mkdir -m 700 ann; echo mine >ann/f; chown -R 1234 ann")
+	s.after(2, "rm -r ann")
+	shell(t, to, "mkdir -p ann/.zfs/snapshot/x; chown -R 4321 ann")
+	_, err := restore(t, s.dir+"/ann", to, true)
+	refused(t, err, command.ExitRefused, "another owner")
+	equal(t, shell(t, to, "ls ann; stat -c %u ann"), "4321")
+	_, err = Open(t.Context(), to+"/ann/f", nil)
+	refused(t, err, command.ExitNotFound, "is on no share")
 }
 
 func TestMembers(t *testing.T) {
@@ -255,6 +271,17 @@ func TestMembers(t *testing.T) {
 	_, err = tree.Restore(t.Context(), m, to, false)
 	must(t, err)
 	equal(t, shell(t, to, "cat f ann/f; find . -name .zfs"), "top\nlate")
+	root.sh("mkdir -p .zfs/snapshot/named/ann .zfs/snapshot/alone/ann ann/.zfs/snapshot/named; echo named >ann/.zfs/snapshot/named/f")
+	for name, unread := range map[string]int{"named": 0, "alone": 1} {
+		tree = open(t, root.dir)
+		m, err = tree.At(name, time.Time{})
+		must(t, err)
+		done, err := tree.Restore(t.Context(), m, to+"/"+name, false)
+		must(t, err)
+		equal(t, len(done.Unread), unread)
+	}
+	equal(t, shell(t, to, "cat named/ann/f; ls alone/ann"), "named")
+	root.sh("rm -r ann/.zfs/snapshot/named")
 	ann.restore("f", false)
 	equal(t, ann.sh("cat f"), "late")
 }
@@ -278,7 +305,7 @@ func TestInterruptionLeavesNothing(t *testing.T) {
 	s.after(2, "chmod 700 d/sub; rm -r d")
 	t.Cleanup(func() { s.sh("chmod -R u+w .") })
 	tree := open(t, s.dir+"/d")
-	m, err := tree.Earlier(t.Context())
+	m, err := tree.Earlier(t.Context(), true)
 	must(t, err)
 	for looks := 0; ; looks++ {
 		if _, err = tree.Restore(countdown{t.Context(), new(looks)}, m, "", false); err == nil {

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io/fs"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -24,7 +25,8 @@ const TempPrefix = ".tarn-restore-"
 type Result struct {
 	// Target is the path of the restored file or directory.
 	Target string
-	Dir    bool
+	// Dir means that it is a directory, and Members that there are datasets below it.
+	Dir, Members bool
 	// Files counts the entries that were written, and Bytes their content.
 	Files, Bytes int64
 	// Kept has the existing entries that differ from the state, and were left as they are.
@@ -69,6 +71,10 @@ func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite b
 	if err != nil {
 		return c.Result, err
 	}
+	if c.Target == t.Path { // the place of a copy that is not mounted has to stay empty
+		maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return !f.live && f.unreadable == nil })
+	}
+	c.Members = len(t.below) > 0
 	err = c.begin(ctx, source)
 	c.Bytes = t.Progress.Bytes.Load()
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
@@ -79,7 +85,7 @@ func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite b
 
 // targetOf returns the path to write. As with cp, an existing directory means an entry in it.
 func (t *Tree) targetOf(asked string) (string, error) {
-	target, err := resolve(cmp.Or(asked, t.Path), asked != "")
+	target, err := t.resolve(cmp.Or(asked, t.Path), asked != "")
 	if err != nil {
 		return "", err
 	}
@@ -155,14 +161,43 @@ func (c *copier) put(ctx context.Context, source entry, from string, into *os.Fi
 	case err != nil:
 		return err
 	case old.isDir() && source.isDir():
-		return c.fill(ctx, source, from, into, at, c.overwrite)
+		return c.merge(ctx, source, from, old, at)
+	case old.isDir() || source.isDir():
+		return inTheWay(old, "is there, and only one of the two is a directory")
 	case same(source, old):
 		return nil
-	case c.overwrite && !old.isDir() && !source.isDir():
+	case c.overwrite:
 		return c.stage(ctx, source, from, into, at, true)
 	}
 	c.Kept = append(c.Kept, old.path())
 	return nil
+}
+
+func inTheWay(old entry, why string) error {
+	return command.Fail(command.ExitRefused, "another %s %s", command.FileWord(old.path()), why).Next("rename it, or name another place with --to")
+}
+
+// merge restores the entries of the directory source in old. Another user's directory gets neither the files nor a new owner.
+func (c *copier) merge(ctx context.Context, source entry, from string, old entry, at *place) error {
+	target, err := openDir(old.dir, old.name)
+	if err != nil {
+		return err
+	}
+	defer target.Close() //nolint:errcheck // it was only looked at
+	now, err := statIn(target, ".")
+	if err == nil && source.dir != nil && now.Uid != source.Uid && !trusted(now.Uid) {
+		err = inTheWay(old, "is there, which has another owner")
+	}
+	if err == nil {
+		err = c.fill(ctx, source, from, target, at)
+	}
+	if err != nil || !c.overwrite || source.dir == nil || now.Uid != source.Uid {
+		return err
+	}
+	if !same(source, now) {
+		c.count()
+	}
+	return c.setAttributes(source, from, target)
 }
 
 // stage creates an entry under a temporary name, and renames it when it is complete and on disk.
@@ -177,7 +212,7 @@ func (c *copier) stage(ctx context.Context, source entry, from string, into *os.
 		err = rename(into, at.name, name, source.isDir(), replace)
 	}
 	if err != nil {
-		if _, gone := statIn(into, at.name); gone == nil {
+		if _, gone := statIn(into, at.name); gone == nil && !errors.Is(err, errSwapped) {
 			err = errors.Join(err, removeAll(into, at.name))
 		}
 		c.Files = files
@@ -196,9 +231,7 @@ func (c *copier) create(ctx context.Context, source entry, from string, into *os
 	}
 	switch source.kind() {
 	case unix.S_IFDIR:
-		if err = unix.Mkdirat(fd(into), at.name, 0o700); err == nil {
-			err = c.fill(ctx, source, from, into, at, true)
-		}
+		err = c.copyDir(ctx, source, from, into, at)
 	case unix.S_IFREG:
 		err = c.copyFile(ctx, source, from, into, at.name)
 	default:
@@ -236,27 +269,26 @@ func (c *copier) link(first *place, into *os.File, name string) error {
 	return unix.Linkat(fd(dir), first.name, fd(into), name, 0)
 }
 
-// fill restores the entries of the directory source in an existing one, and with attributes also its owner, mode and times.
-func (c *copier) fill(ctx context.Context, source entry, from string, into *os.File, at *place, attributes bool) error {
+func (c *copier) copyDir(ctx context.Context, source entry, from string, into *os.File, at *place) error {
+	made, err := makeDir(into, at.name, at.parent == nil || !at.parent.hidden)
+	if err != nil {
+		return err
+	}
+	defer made.Close() //nolint:errcheck // it was only looked at
+	if err := c.fill(ctx, source, from, made, at); err != nil {
+		return err
+	}
+	return c.setAttributes(source, from, made)
+}
+
+// fill restores the entries of the directory source in target.
+func (c *copier) fill(ctx context.Context, source entry, from string, target *os.File, at *place) error {
 	dir, names, err := c.entriesOf(source, from)
-	if err != nil {
-		return err
-	}
 	defer dir.Close() //nolint:errcheck // read only, and may be nil
-	target, err := openDir(into, at.name)
-	if err != nil {
-		return err
+	for i := 0; err == nil && i < len(names); i++ {
+		err = c.putChild(ctx, dir, filepath.Join(from, names[i]), target, &place{at, names[i], at.hidden})
 	}
-	defer target.Close() //nolint:errcheck // it was only looked at
-	for _, name := range names {
-		if err := c.putChild(ctx, dir, filepath.Join(from, name), target, &place{at, name, at.hidden}); err != nil {
-			return err
-		}
-	}
-	if attributes {
-		return c.setAttributes(source, from, target)
-	}
-	return nil
+	return err
 }
 
 // entriesOf opens a directory, unless it is a plainDir, and returns the names to restore in it.
@@ -275,25 +307,38 @@ func (c *copier) entriesOf(source entry, from string) (dir *os.File, names []str
 // memberNames returns the names in a directory that lead to members which have a state at the moment.
 func (c *copier) memberNames(dir string) (names []string) {
 	for top, f := range c.below {
-		if top != dir && within(dir, top) && (f.stateAt(c.moment.Time) != nil || f.unreadable != nil) {
+		if top != dir && within(dir, top) && (f.stateOf(c.moment) != nil || f.unreadable != nil) {
 			names = append(names, below(dir, top)[0])
 		}
 	}
 	return names
 }
 
-// putChild restores one entry of dir, or the member that is mounted on it. It goes on without one that is closed to the caller.
-func (c *copier) putChild(ctx context.Context, dir *os.File, from string, into *os.File, at *place) (err error) {
-	source := plainDir()
-	if f := c.below[from]; f != nil && (f.stateAt(c.moment.Time) != nil || f.unreadable != nil) {
-		if err = f.unreadable; err == nil {
-			source, _, err = c.lookUp(ctx, f, f.stateAt(c.moment.Time), from)
-		}
-	} else if dir != nil {
-		if source, err = statIn(dir, at.name); errors.Is(err, fs.ErrNotExist) && len(c.memberNames(from)) > 0 {
-			source, err = plainDir(), nil
-		}
+// child returns an entry of dir, which may be nil, or the top directory of the member that is mounted on it.
+func (c *copier) child(ctx context.Context, dir *os.File, from string) (source entry, err error) {
+	f := c.below[from]
+	switch {
+	case f != nil && f.unreadable != nil:
+		return source, f.unreadable
+	case f != nil && f.stateOf(c.moment) != nil:
+		source, _, err = c.lookUp(ctx, f, f.stateOf(c.moment), from)
+		return source, err
+	case dir == nil:
+		return plainDir(), nil
 	}
+	source, err = statIn(dir, filepath.Base(from))
+	if errors.Is(err, fs.ErrNotExist) && len(c.memberNames(from)) > 0 {
+		return plainDir(), nil
+	}
+	if err == nil && f != nil && source.isEmptyDir() {
+		c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: from, Err: errors.New("it is a dataset of its own, and has no state of that time")})
+	}
+	return source, err
+}
+
+// putChild restores one entry of dir. It goes on without one that is closed to the caller, or whose place is taken.
+func (c *copier) putChild(ctx context.Context, dir *os.File, from string, into *os.File, at *place) error {
+	source, err := c.child(ctx, dir, from)
 	if err = cmp.Or(err, ctx.Err()); err == nil {
 		err = c.put(ctx, source, from, into, at)
 	}

@@ -46,7 +46,7 @@ func (t *Tree) fromSnapshotDir() (err error) {
 // readSnapshotDir returns the file system whose top is dir, or nil.
 func (t *Tree) readSnapshotDir(dir string) (*fileSystem, error) {
 	e, missing, err := t.onDisk(filepath.Join(dir, controlDir, "snapshot"))
-	if missing || err != nil || !e.isDir() {
+	if missing || err != nil || !e.isDir() || !trusted(e.Uid) && !isUnmapped(e.Uid) { // any user can make one of that name
 		return nil, err
 	}
 	open, names, err := e.list()
@@ -65,6 +65,9 @@ func (t *Tree) readSnapshotDir(dir string) (*fileSystem, error) {
 	}
 	return f, nil
 }
+
+// isUnmapped reports whether an owner is the one that NFSv4 or a user namespace shows for a user that it does not know.
+func isUnmapped(uid uint32) bool { return uid == 65534 || uid == 1<<32-2 }
 
 // findSnapshotDirs looks for members among the present directories below the path. NFS lists no mount before it is entered.
 func (t *Tree) findSnapshotDirs(ctx context.Context, depth int) error {

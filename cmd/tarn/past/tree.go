@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -56,6 +56,22 @@ func (f *fileSystem) stateAt(at time.Time) *State {
 	return nil
 }
 
+// stateNamed returns the newest state with a name, or nil.
+func (f *fileSystem) stateNamed(name string) *State {
+	for _, s := range slices.Backward(f.states) {
+		if name != "" && naming.Means(name, s.Name) {
+			return s
+		}
+	}
+	return nil
+}
+
+// stateOf returns the state of a file system below the path at a moment, or nil.
+func (f *fileSystem) stateOf(m Moment) *State { return cmp.Or(f.stateNamed(m.Name), f.stateAt(m.Time)) }
+
+// hasStates reports whether it has states, which the caller may be unable to read.
+func (f *fileSystem) hasStates() bool { return len(f.states) > 0 || f.unreadable != nil }
+
 // Tree has the states of the file system in which a path lies, and of those below that path.
 type Tree struct {
 	// Path is absolute, and its directories are no symbolic links of root or the caller.
@@ -75,13 +91,12 @@ type Tree struct {
 
 // Open finds the states of a path, which need not exist. copyPaths has, by dataset, the paths that the copies on an
 // off-site host have at home. The caller has to close the Tree.
-func Open(ctx context.Context, path string, copyPaths map[string]string) (*Tree, error) {
-	path, err := resolve(path, strings.HasSuffix(path, "/"))
-	if err != nil {
-		return nil, err
+func Open(ctx context.Context, path string, copyPaths map[string]string) (t *Tree, err error) {
+	t = &Tree{below: map[string]*fileSystem{}, findBelow: func(context.Context, int) error { return nil }}
+	if t.Path, err = t.resolve(path, strings.HasSuffix(path, "/")); err == nil {
+		err = t.findStates(ctx, copyPaths)
 	}
-	t := &Tree{Path: path, below: map[string]*fileSystem{}, findBelow: func(context.Context, int) error { return nil }}
-	if err = t.findStates(ctx, copyPaths); err == nil {
+	if err == nil {
 		err = t.own.unreadable
 	}
 	if err != nil {
@@ -144,16 +159,19 @@ func (t *Tree) Oldest() time.Time {
 type Moment struct {
 	// State is that of the file system in which the path lies. It is nil for a container.
 	State *State
-	// Time selects the states of the file systems below the path.
+	// Name selects the states of the file systems below the path, and Time those that have no such name. Both may be empty.
+	Name string
 	Time time.Time
 }
 
 // At returns the moment of the state with a name, or else that of a time.
 func (t *Tree) At(name string, at time.Time) (Moment, error) {
 	if name != "" {
-		for _, s := range slices.Backward(t.own.states) {
-			if naming.Means(name, s.Name) {
-				return Moment{s, cmp.Or(s.Time, time.Now())}, nil
+		for _, f := range append([]*fileSystem{t.own}, slices.Collect(maps.Values(t.below))...) {
+			if s := f.stateNamed(name); s != nil {
+				m := Moment{Name: name, Time: s.Time}
+				m.State = t.own.stateOf(m)
+				return m, nil
 			}
 		}
 		return Moment{}, command.Usage("%q is neither a time nor the name of a state here", name).Next("`tarn file history %s` lists the times", command.FileWord(t.Path))
@@ -165,7 +183,7 @@ func (t *Tree) At(name string, at time.Time) (Moment, error) {
 	if s == nil && len(t.own.states) > 0 {
 		return Moment{}, command.Fail(command.ExitNotFound, "%w is as old as that; the oldest is of %s", ErrNoState, t.Oldest().Local().Format(time.RFC3339))
 	}
-	return Moment{s, at}, nil
+	return Moment{State: s, Time: at}, nil
 }
 
 // ErrNoState is in the errors which say that a state is missing here. Another host may have it.
@@ -210,60 +228,4 @@ func (t *Tree) present(ctx context.Context, f *fileSystem, path string) (e entry
 		return t.lookUp(ctx, f, f.states[len(f.states)-1], path)
 	}
 	return t.onDisk(path)
-}
-
-// onDisk is descend from the root directory.
-func (t *Tree) onDisk(path string) (e entry, missing bool, err error) {
-	root, err := openDir(nil, "/")
-	if err != nil {
-		return e, false, err
-	}
-	t.atClose(root.Close)
-	return t.descend(root, below("/", path))
-}
-
-// descend returns the entry at names below top, or the deepest one on the way. It follows no symbolic link.
-func (t *Tree) descend(top *os.File, names []string) (e entry, missing bool, err error) {
-	e, err = statIn(top, ".")
-	for _, name := range names {
-		if err != nil || !e.isDir() {
-			missing = err == nil
-			break
-		}
-		var next entry
-		if next, err = e.child(name); err != nil {
-			break
-		}
-		if e.dir != top {
-			_ = e.dir.Close() // it was only looked at
-		}
-		e = next
-	}
-	if e.dir != top && e.dir != nil {
-		t.atClose(e.dir.Close)
-	}
-	if errors.Is(err, os.ErrNotExist) {
-		return e, true, nil
-	}
-	return e, missing, err
-}
-
-// within reports whether path is dir, or lies below it.
-func within(dir, path string) bool {
-	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
-}
-
-// below returns the names that lead from dir to path, which is within it.
-func below(dir, path string) []string {
-	return strings.FieldsFunc(strings.TrimPrefix(path, dir), func(r rune) bool { return r == filepath.Separator })
-}
-
-// ancestors returns path and the directories above it, the deepest first.
-func ancestors(path string) []string {
-	all := []string{path}
-	for path != "/" {
-		path = filepath.Dir(path)
-		all = append(all, path)
-	}
-	return all
 }

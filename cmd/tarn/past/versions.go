@@ -15,8 +15,8 @@ import (
 type Version struct {
 	// First and Last are the oldest and the newest of the successive states that have it.
 	First, Last *State
-	// Gone is the next state if that lacks the file, or nil.
-	Gone     *State
+	// Deleted means that the next state lacks the file, or, after the last state, the present directory.
+	Deleted  bool
 	Size     int64
 	Modified time.Time
 	Dir      bool
@@ -58,9 +58,9 @@ func (t *Tree) versions(ctx context.Context, f *fileSystem, path string) (all []
 			denied = at.err
 		case at.err != nil:
 		case at.missing && last >= 0:
-			all[last].Gone = cmp.Or(all[last].Gone, s)
+			all[last].Deleted = true
 		case at.missing:
-		case last >= 0 && all[last].Gone == nil && same(all[last].entry, at.entry):
+		case last >= 0 && !all[last].Deleted && same(all[last].entry, at.entry):
 			all[last].Last, all[last].entry = s, at.entry
 		default:
 			all = append(all, newVersion(s, at.entry))
@@ -70,6 +70,9 @@ func (t *Tree) versions(ctx context.Context, f *fileSystem, path string) (all []
 		return nil, denied
 	}
 	now, missing, err := t.present(ctx, f, path)
+	if err == nil && missing {
+		all[len(all)-1].Deleted = true
+	}
 	for i := range all {
 		all[i].Present = err == nil && !missing && same(all[i].entry, now)
 	}
