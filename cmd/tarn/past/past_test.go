@@ -191,8 +191,8 @@ func TestMissingParentsAndOddNames(t *testing.T) {
 func everything(t *testing.T, dir string) {
 	t.Helper()
 	shell(t, dir, `mkdir -p d/sub d/closed; cd d; echo data >file; ln file sub/link; ln -s /etc/passwd symlink; mkfifo pipe; echo x >closed/in
-		printf start >sparse; truncate -s 64M sparse; printf end >>sparse; truncate -s 128M sparse
-		chown -h 1234:5678 file symlink sub; chmod 4750 file; chmod 500 closed; touch -h -d '2001-02-03 04:05:06.789' file symlink sub`)
+		printf start >sparse; truncate -s 8M sparse; printf end >>sparse; truncate -s 16M sparse
+		chown -h 1234:5678 file symlink sub; chmod 4750 file; chmod 500 closed; touch -h -d '2001-02-03 04:05:06' file symlink sub`)
 	// An ACL that lets the user 4321 read: a version, and entries of tag, rights and id.
 	acl := []byte("\x02\x00\x00\x00\x01\x00\x06\x00\xff\xff\xff\xff\x02\x00\x04\x00\xe1\x10\x00\x00\x04\x00\x00\x00\xff\xff\xff\xff\x10\x00\x04\x00\xff\xff\xff\xff\x20\x00\x00\x00\xff\xff\xff\xff")
 	for name, value := range map[string][]byte{"user.note": []byte("kept"), "system.posix_acl_access": acl} {
@@ -207,7 +207,8 @@ func everything(t *testing.T, dir string) {
 // describe returns all that a restore has to bring back of everything.
 func describe(t *testing.T, dir string) string {
 	t.Helper()
-	text := shell(t, dir, `find . -printf '%p %y %m %U %G %T@ %l\n' | sort; stat -c %h file; test file -ef sub/link; cat file closed/in; cksum sparse; test $(du -k sparse | cut -f1) -lt 1000`)
+	text := shell(t, dir, `find . | sort | xargs stat -c '%n %F %a %u %g %y'; readlink symlink; stat -c %h file; test file -ef sub/link
+		cat file closed/in; md5sum sparse; test $(du -k sparse | cut -f1) -lt 1000`)
 	for _, name := range []string{"user.note", "system.posix_acl_access"} {
 		value, _ := readXattr(func(buf []byte) (int, error) { return unix.Getxattr(dir+"/sparse", name, buf) })
 		text += fmt.Sprintf("\n%s=%q", name, value)

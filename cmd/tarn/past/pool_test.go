@@ -45,7 +45,7 @@ func (p pool) sh(script string) string {
 
 // unmount unmounts both datasets. zfs-fuse takes a moment to see that their files are closed.
 func (p pool) unmount() {
-	p.sh("for d in $P/home/ann $P/home; do for i in $(seq 100); do ! zfs unmount $d || break; done; done; ! mountpoint -q $D")
+	p.sh("for d in $P/home/ann $P/home; do for i in $(seq 100); do ! zfs unmount $d || break; done; done; ! grep $P/home /proc/mounts")
 }
 
 func (p pool) leftovers() string {
