@@ -53,7 +53,7 @@ func leaving(s *site, s1, s2 *server) {
 	w.types("tarn setup --join TOKEN --witness")
 	w.types("tarn share set home --auto-failover 5m")
 	w.until("tarn share show home -o json >/tmp/share && ! grep -E 'ON_ISOLATION_(SERVE|ENDING)' /tmp/share")
-	s.says(s1.types("tarn setup --leave"), "share home ends in the cluster", "tarn replica promote")
+	s.says(s1.types("tarn setup --leave"), "share home ends in the cluster", "tarn promote home")
 	s1.sh("touch /tank/home/mine; ! zfs get -rH -s local org.openzfs.systemd:ignore tank | grep .")
 	s2.until("tarn host list | grep 's1.* down ' && tarn host orphans list | grep tank/backup")
 	if _, err := s2.try("sh", "-c", "tarn share show home || { mountpoint /tank/home && touch /tank/home/mine; }"); err == nil {

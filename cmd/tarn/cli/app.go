@@ -24,6 +24,8 @@ type app struct {
 	endpoint endpoint
 	// key is the idempotency flag with its value, or "" if the command has none.
 	key string
+	// keyMinted means that the user has not given that flag.
+	keyMinted bool
 	// held finds the unresponsive host that delays the command.
 	held blockingHost
 	// staleAfter is client.Config.StaleAfter. It is set for commands that only read.

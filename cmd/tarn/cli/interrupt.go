@@ -16,21 +16,21 @@ import (
 // mintKey sets the command's idempotency key (the flag with the tag `key`) to a new UUID unless the
 // user gave one. It returns the flag with its value, or "" if the command has no key. Repeating the
 // command with that flag does not repeat the work.
-func mintKey(parsed *kong.Context) (flag string) {
+func mintKey(parsed *kong.Context) (flag string, minted bool) {
 	node := parsed.Selected()
 	if node == nil {
-		return ""
+		return "", false
 	}
 	for _, f := range node.Flags {
 		if !f.Tag.Has("key") {
 			continue
 		}
-		if f.Target.Len() == 0 {
+		if minted = f.Target.Len() == 0; minted {
 			f.Target.SetString(uuid.Must(uuid.NewV7()).String())
 		}
-		return "--" + f.Name + " " + f.Target.String()
+		return "--" + f.Name + " " + f.Target.String(), minted
 	}
-	return ""
+	return "", false
 }
 
 // explainEarlyExit adds advice to the error of a command that was interrupted, timed out or could not

@@ -126,7 +126,7 @@ func run(ctx context.Context, args []string, a *app) int {
 	a.Globals = grammar.Globals
 	a.Because = strings.Join(strings.FieldsFunc(cmp.Or(a.Because, givenReason(parsed)), unicode.IsControl), " ") // it is sent in an HTTP header
 	a.parser = parser
-	a.key = mintKey(parsed)
+	a.key, a.keyMinted = mintKey(parsed)
 	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
 		a.staleAfter = command.LeaderPatience
 	}
