@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -177,6 +178,23 @@ func TestRenamedInPlaceIsFollowed(t *testing.T) {
 	if now := a.portrait(foreignName); now != other || b.heard("full") != 1 {
 		t.Errorf("the copy took the steps %v; the other dataset was\n%s\nand is\n%s", b.steps, other, now)
 	}
+}
+
+// A listing can miss a dataset that is being renamed. Here the search misses it below the staging datasets.
+func TestSwappedNameIsFollowedAfterAMissedSearch(t *testing.T) {
+	c, a, _ := pairInPlace(t, inMemory)
+	established := manages(a.active(1), foreignName)
+	established.Established = true
+	a.assign(established)
+	a.kill()
+	hidden := a.root() + "/" + stagingDir + "/hidden"
+	_ = a.fs.Create(t.Context(), path.Dir(hidden), nil, true) // it may exist
+	c.must(errors.Join(a.fs.Unmount(t.Context(), foreignName, false), a.fs.Rename(t.Context(), foreignName, hidden)))
+	a.start()
+	c.until("it is missing", func() bool { return a.report().GetError() != nil })
+	other := marks{share: "other", replica: "other", role: rolePrimary, epoch: 1}
+	c.must(errors.Join(a.fs.Rename(t.Context(), hidden, testPool+"/swapped"), a.fs.Create(t.Context(), foreignName, other.properties(), false)))
+	c.until("the new name is reported", func() bool { return a.report().GetMovedTo().GetDataset() == testPool+"/swapped" })
 }
 
 // The copy pulls before the owner's worker has noticed that another dataset has taken its name.

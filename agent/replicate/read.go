@@ -59,6 +59,8 @@ func (w *Worker) readDataset(ctx context.Context, l layout, f *facts) (err error
 	case w.s.adoptionPending(*f.ds):
 		f.ds = nil
 	case w.s.inPlace() && !w.s.marked(marksOf(*f.ds)):
+		// Two members may have swapped their names, and an earlier search may have missed the dataset while it was renamed.
+		w.seek = w.seek || w.s.a.GetEstablished() && marksOf(*f.ds).replica != ""
 		if err = w.findRenamed(ctx, l, f); f.away != "" {
 			f.ds = nil
 		}
