@@ -26,7 +26,7 @@ type Change struct {
 
 // isOutOfReach reports whether an error means that the caller may not read a state, or that retention has removed it.
 func isOutOfReach(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESTALE) || errors.Is(err, zfs.ErrNotExist)
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, zfs.ErrNotExist)
 }
 
 // comparison collects the changes of one directory.

@@ -57,13 +57,33 @@ func (t *Tree) readSnapshotDir(dir string) (*fileSystem, error) {
 	f := &fileSystem{dir: dir, live: !errors.Is(unix.Access(dir, unix.W_OK), unix.EROFS)}
 	for _, name := range names {
 		f.states = append(f.states, &State{Name: name, Time: timeInName(name), exact: naming.HasTime(name),
-			mount: func(context.Context) (*os.File, error) { return openDir(open, name) }})
+			mount: func(ctx context.Context) (*os.File, error) { return enter(ctx, open, name) }})
 	}
 	slices.SortStableFunc(f.states, func(a, b *State) int { return a.Time.Compare(b.Time) })
 	if len(names) == 0 {
 		f.unreadable = noSnapshots(dir)
 	}
 	return f, nil
+}
+
+// stalePatience is how long an NFS server may call a snapshot stale that it has just mounted.
+const stalePatience = 20 * time.Second
+
+// enter opens a snapshot in .zfs/snapshot. Over NFS, a handle from before the server has mounted it is stale.
+func enter(ctx context.Context, snapshots *os.File, name string) (top *os.File, err error) {
+	for end, tick := time.Now().Add(stalePatience), time.Tick(100*time.Millisecond); ; <-tick {
+		if top, err = openDir(snapshots, name+"/."); err == nil {
+			_, own := statIn(top, ".")
+			_, inside := statIn(top, TempPrefix) // a name that is not cached makes the client ask the server
+			if err = errors.Join(own, inside); !errors.Is(err, unix.ESTALE) {
+				return top, nil
+			}
+			_ = top.Close() // it was only looked at
+		}
+		if !errors.Is(err, unix.ESTALE) || ctx.Err() != nil || time.Now().After(end) {
+			return nil, err
+		}
+	}
 }
 
 // isUnmapped reports whether an owner is the one that NFSv4 or a user namespace shows for a user that it does not know.
