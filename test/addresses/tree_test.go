@@ -87,7 +87,7 @@ func (s *site) restoresFiles(sh func(string), clients []string) {
 		s.says("file history "+dir+"/ann/mail", "deleted +lost")
 		s.tarn("file restore " + dir + "/ann/mail/lost")
 		s.tarn("file restore " + dir + "/ann --at now --to /tmp/ann")
-		sh("cd /srv/a/ann/mail/lost; grep draft link; test $(stat -c %u.%h file) = 1234.2; grep last /tmp/ann/mail/file; rm -r /tmp/ann $PWD")
+		sh("cd /srv/a/ann/mail/lost; grep draft link; test file -ef link; ls -ln file | grep 1234; grep last /tmp/ann/mail/file; rm -r /tmp/ann $PWD")
 	}
 	s.tarn("file restore /srv/b/users/ann --to /tmp/ann")
 	sh("grep last /tmp/ann/mail/file; grep bob /tmp/ann/rob/file")

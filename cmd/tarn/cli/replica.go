@@ -173,7 +173,7 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if err = cmp.Or(err, checkTyped(map[string]string{extraspec.KeepKey: c.Keep})); err != nil {
 		return err
 	}
-	c.leaveIDToCluster(ctx, a)
+	c.takeUpOrphan(ctx, a, shareID)
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{
 		Id: c.ID, ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, Metadata: metadata,
 		FromDataset: c.FromDataset, Dataset: c.Into, Keep: c.Keep, NoHistory: c.NoHistory, Replaces: replaces, Offsite: offsite,
@@ -192,18 +192,6 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 		}
 	}
 	return replicaView.printOne(a, a.stdout, r)
-}
-
-// leaveIDToCluster drops the generated id of a replica on an off-site host. To go on from a seeded disk or an orphan,
-// the replica has to get the id of that dataset.
-func (c *replicaCreate) leaveIDToCluster(ctx context.Context, a *app) {
-	name, _, _ := strings.Cut(c.OnlyHost, "#")
-	if name, _, _ = strings.Cut(name, "@"); name == "" || !a.keyMinted {
-		return
-	}
-	if h, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name}); h.GetOffsite() { // the request reports an unknown host
-		c.ID, a.key = "", ""
-	}
 }
 
 // awaitInSync waits until a replica is available and in_sync (or active, for writable shares).
