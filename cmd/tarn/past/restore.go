@@ -284,6 +284,9 @@ func (c *copier) copyDir(ctx context.Context, source entry, from string, into *o
 // fill restores the entries of the directory source in target.
 func (c *copier) fill(ctx context.Context, source entry, from string, target *os.File, at *place) error {
 	dir, names, err := c.entriesOf(source, from)
+	if err != nil {
+		return err
+	}
 	defer dir.Close() //nolint:errcheck // read only, and may be nil
 	for i := 0; err == nil && i < len(names); i++ {
 		err = c.putChild(ctx, dir, filepath.Join(from, names[i]), target, &place{at, names[i], at.hidden})
