@@ -34,11 +34,24 @@ func (s *story) goBack(ctx context.Context) error {
 	if err := s.sameBytes(ctx, s.first, s.second); err != nil {
 		return err
 	}
-	if err := cmp.Or(s.tarn(ctx, "file", "history", dir), s.tarn(ctx, "file", "restore", reports)); err != nil {
+	if err := cmp.Or(s.file(ctx, "history", ""), s.file(ctx, "restore", "reports")); err != nil {
 		return err
 	}
 	diff, _, err := filetree.Difference(kept, reports)
 	return errors.Join(err, os.RemoveAll(kept), s.check(len(diff) == 0, "both files are back"), s.sameBytes(ctx, s.first, s.second))
+}
+
+// file runs a verb of `tarn file` for a path in the first replica. A host with real pools has mounts of its own.
+func (s *story) file(ctx context.Context, verb, path string) error {
+	r, err := s.replica(ctx, s.first)
+	if err != nil {
+		return err
+	}
+	args := []string{"file", verb, filepath.Join(r.GetObserved().GetMountpoint(), path)}
+	if s.cluster.Engine() != "" {
+		args = append([]string{"dev", "exec", s.nodeOf(r), s.cfg.Binary}, args...)
+	}
+	return s.tarn(ctx, args...)
 }
 
 // run prints and runs a local program.

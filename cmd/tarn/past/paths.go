@@ -102,7 +102,7 @@ func (t *Tree) resolve(path string, last bool) (string, error) {
 // trustedLink returns the target of a symbolic link that belongs to root or to the caller, and lies behind no other.
 func (t *Tree) trustedLink(path string) (target string, ok bool) {
 	e, missing, err := t.onDisk(path)
-	if err != nil || missing || e.kind() != unix.S_IFLNK {
+	if err != nil || missing || e.kind() != unix.S_IFLNK || within("/proc", path) { // a link there may lead to other mounts than its text
 		return "", false
 	}
 	link, err := openIn(e.dir, e.name, unix.O_PATH)
