@@ -97,14 +97,19 @@ func (s *site) restoresFiles(sh func(string), clients []string) {
 func (s *site) revertsTree(sh func(string)) {
 	s.tarn("group snapshot users --name good --wait")
 	key := s.replica("users/safe", "agent1").GetObserved().GetKeyFile()
+	awaitKey := func(missing bool) {
+		s.eventually(func() error {
+			if seen := s.replica("users/safe", "agent1").GetObserved(); seen.GetKeyFileMissing() != missing {
+				return fmt.Errorf("want that the key file is missing: %t, got %v", missing, seen)
+			}
+			return nil
+		})
+	}
+	sh("mv /tmp/key /tmp/key.away") // from the member's own keylocation
+	awaitKey(true)
 	s.refuses("share revert users good --wait --yes", "users/safe.* would stay locked.* "+key)
-	sh("umask 77; mkdir -p " + filepath.Dir(key) + "; cat /tmp/key >" + key)
-	s.eventually(func() error {
-		if seen := s.replica("users/safe", "agent1").GetObserved(); seen.GetKeyFileMissing() {
-			return fmt.Errorf("the key file is not found: %v", seen)
-		}
-		return nil
-	})
+	sh("umask 77; mkdir -p " + filepath.Dir(key) + "; cat /tmp/key.away >" + key)
+	awaitKey(false)
 	sh("zfs set quota=1G $A/ann; for d in . ann ann/mail safe; do echo bad >/srv/a/$d/file; done")
 	s.tarn("share revert users good --wait --yes")
 	sh(`cd /srv/a; test ! -e file; grep ann ann/file; grep last ann/mail/file; grep safe safe/file; test -e safe/heir/secret; touch ann/mail/reverted
