@@ -68,6 +68,7 @@ func (s *site) twoServers() (s1, s2 *server) {
 	s2.types("tarn setup --join TOKEN --pool tank")
 	s.says(s1.types("tarn replicate tank/home --to s2 --allow 192.0.2.0/24"), "tank/backup on s2 becomes its copy", "no quota")
 	s1.sh(`test -z "$(zfs get -rHp -o value quota,refquota tank/home | grep '[1-9]')"; zfs list -t snapshot | grep @cron`)
+	s1.sh("tarn share delete tank/home --soft --wait; tarn share restore tank/home --wait")
 	s.client.sh(s1.writeTo(home))
 	s.says(s1.types("tarn list"), "tank/home")
 	s.says(s1.types("tarn share show home"), "192.0.2.1:"+home)

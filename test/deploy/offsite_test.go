@@ -107,8 +107,10 @@ func (s *site) rotate(s1, box *server) {
 	box.sh("zpool import -d /var usb1")
 	s1.sh("tarn replica delete $(tarn replica list --share home | awk '/usb1/ { print $1 }') --wait")
 	s1.until("tarn status | grep 'box holds back orders to destroy data: the deletion of the copy'")
+	box.refuses("tarn offsite release /tank/none", "has no copy of share")
 	box.types("tarn offsite release")
 	box.until("test $(zfs list -rH usb1/tarn | grep -vc '/[.]') = 1")
+	box.until("tarn offsite release /tank/home 2>&1 | grep 'no such order waits'")
 }
 
 // attack spoils the files, and deletes and purges all that an operator can reach. It returns a time before that.

@@ -114,7 +114,7 @@ func (a *app) printVersions(t *past.Tree, rows []listedVersion, isDir bool) erro
 	return w.Flush()
 }
 
-// fate says what has become of a version.
+// fate says whether a version is the present one, or was replaced or deleted.
 func (v listedVersion) fate(live bool) string {
 	switch {
 	case v.Deleted:

@@ -116,7 +116,7 @@ func describeShare(s *tarnv1.Share, replicas []*tarnv1.Replica) listedShare {
 // datasetOf returns the dataset of a replica in place, or the root of its tree. It is "" for other replicas.
 func datasetOf(r *tarnv1.Replica) string { return cmp.Or(r.GetContainer(), r.GetDataset()) }
 
-// lagText says how far a copy is behind, and what is wrong with it.
+// lagText says how far a copy is behind, and names its state unless it is in sync.
 func lagText(r *tarnv1.Replica) string {
 	var words []string
 	if r.GetObserved().GetLag() != nil {

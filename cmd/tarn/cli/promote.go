@@ -88,7 +88,7 @@ func (c *promoteCmd) target(s *tarnv1.Share, all []*tarnv1.Replica) (*tarnv1.Rep
 	return nil, usage("which copy of %s takes over?", command.Printable(s.GetName())).next("give --to with one of these: %s", strings.Join(places, ", "))
 }
 
-// plan prints what the promotion does, and asks for confirmation. It refuses a planned one if the owner's host is down.
+// plan prints the steps of the promotion, and asks for confirmation. It refuses a planned one if the owner's host is down.
 func (c *promoteCmd) plan(ctx context.Context, a *app, s *tarnv1.Share, to *tarnv1.Replica, all []*tarnv1.Replica) error {
 	from := all[max(0, slices.IndexFunc(all, isActive))]
 	host, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: from.GetHostId()}) // only operators see hosts

@@ -105,9 +105,13 @@ func (a *app) shareNamed(ctx context.Context, ref string) (*tarnv1.Share, error)
 	return a.shareAmong(ctx, ref, false)
 }
 
-// deletedShare returns the soft-deleted share with the given name, or any share with the given id.
+// deletedShare returns the soft-deleted share with the given name, or any share with the given id, dataset or path.
 func (a *app) deletedShare(ctx context.Context, ref string) (*tarnv1.Share, error) {
-	return a.shareAmong(ctx, ref, true)
+	s, err := a.shareAmong(ctx, ref, true)
+	if command.ExitCode(err) == exitNotFound && strings.Contains(ref, "/") {
+		return a.shareAt(ctx, ref)
+	}
+	return s, err
 }
 
 func (a *app) shareAmong(ctx context.Context, ref string, deleted bool) (*tarnv1.Share, error) {

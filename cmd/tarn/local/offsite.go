@@ -107,13 +107,20 @@ func localTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 // OffsiteReleaseCmd is `tarn offsite release`.
 type OffsiteReleaseCmd struct {
 	command.YesFlag
-	Share string `arg:"" optional:"" help:"Release only the orders about the share with this name or id."`
+	Share string `arg:"" optional:"" help:"Release only the orders about the share with this name, id, dataset or path."`
 }
 
 // Run ends the hold time of the orders that wait now.
 func (c *OffsiteReleaseCmd) Run(ctx context.Context, a *App) error {
 	return onBox(func(b box) error {
 		orders := b.waiting(c.Share)
+		if len(orders) == 0 && strings.Contains(c.Share, "/") {
+			copies, err := b.copies(ctx, a, c.Share)
+			if err != nil {
+				return err
+			}
+			orders = b.waiting(copies[0].ShareID)
+		}
 		if len(orders) == 0 {
 			return command.Fail(command.ExitNotFound, "no such order waits").Next("`tarn offsite list` shows those that do")
 		}

@@ -1,0 +1,106 @@
+package past
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/cmd/tarn/command"
+)
+
+func (c *copier) copyDir(ctx context.Context, source entry, from string, into *os.File, at *place) error {
+	made, err := makeDir(into, at.name, at.parent == nil || !at.parent.hidden)
+	if err != nil {
+		return err
+	}
+	defer made.Close() //nolint:errcheck // it was only looked at
+	if err := c.fill(ctx, source, from, made, at); err != nil {
+		return err
+	}
+	return c.setAttributes(source, from, made)
+}
+
+// fill restores the entries of the directory source in target.
+func (c *copier) fill(ctx context.Context, source entry, from string, target *os.File, at *place) error {
+	dir, names, err := c.entriesOf(source, from)
+	if err != nil {
+		return err
+	}
+	defer dir.Close() //nolint:errcheck // read only, and may be nil
+	for i := 0; err == nil && i < len(names); i++ {
+		err = c.putChild(ctx, dir, filepath.Join(from, names[i]), target, &place{at, names[i], at.hidden})
+	}
+	return err
+}
+
+// entriesOf opens a directory, unless it is a plainDir, and returns the names to restore in it.
+func (c *copier) entriesOf(source entry, from string) (dir *os.File, names []string, err error) {
+	switch {
+	case source.dir == nil:
+	case !within(c.Path, from):
+		dir, err = openDir(source.dir, source.name)
+		return dir, below(from, c.Path)[:1], err
+	default:
+		dir, names, err = source.list()
+	}
+	return dir, slices.Compact(slices.Sorted(slices.Values(append(names, c.memberNames(from)...)))), err
+}
+
+// memberNames returns the names in a directory that lead to members which have a state at the moment.
+func (c *copier) memberNames(dir string) (names []string) {
+	for top, f := range c.below {
+		if top != dir && within(dir, top) && (f.stateOf(c.moment) != nil || f.unreadable != nil) {
+			names = append(names, below(dir, top)[0])
+		}
+	}
+	return names
+}
+
+// child returns an entry of dir, which may be nil, or the top directory of the member that is mounted on it.
+func (c *copier) child(ctx context.Context, dir *os.File, from string) (source entry, err error) {
+	f := c.below[from]
+	switch {
+	case f != nil && f.unreadable != nil:
+		return source, f.unreadable
+	case f != nil && f.stateOf(c.moment) != nil:
+		source, _, err = c.lookUp(ctx, f, f.stateOf(c.moment), from)
+		return source, err
+	case dir == nil:
+		return plainDir(), nil
+	}
+	source, err = statIn(dir, filepath.Base(from))
+	if errors.Is(err, fs.ErrNotExist) && len(c.memberNames(from)) > 0 {
+		return plainDir(), nil
+	}
+	if err == nil && f != nil && source.isEmptyDir() {
+		c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: from, Err: errors.New("it is a dataset of its own, and has no state of that time")})
+	}
+	return source, err
+}
+
+// putChild restores one entry of dir. It goes on without one that is closed to the caller, or whose place is taken.
+func (c *copier) putChild(ctx context.Context, dir *os.File, from string, into *os.File, at *place) error {
+	source, err := c.child(ctx, dir, from)
+	if err = cmp.Or(err, ctx.Err()); err == nil {
+		err = c.put(ctx, source, from, into, at)
+	}
+	if _, refused := errors.AsType[*command.Failure](err); refused || errors.Is(err, fs.ErrPermission) {
+		c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: from, Err: cause(err)})
+		return nil
+	}
+	return err
+}
+
+// cause returns an error without the paths of temporary entries and mounts.
+func cause(err error) error {
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
+		return errno
+	}
+	return err
+}
