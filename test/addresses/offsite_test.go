@@ -55,7 +55,7 @@ func TestKernelOffsite(t *testing.T) {
 	s.must(s.Terminate(s.t.Context(), "agent1"))
 	sh("zfs destroy -r $A; umask 077; mkdir -p " + filepath.Dir(key) + "; cp /tmp/safe.key " + key)
 	s.must(s.Start("agent1"))
-	s.tarn("share set safe -e tarn:rate_limit=512K") // so that a report, which comes every 5 s, falls between 2 and 6 MiB
+	s.tarn("share set safe -e tarn:rate_limit=192K") // so that several reports fall between 2 and 6 MiB
 	s.says("replica list --share safe", "error +active")
 	s.refuses("offsite recover box --to agent1 --yes --timeout 1s", "come back all the same")
 	s.says("replica list --share safe", `full [2-5]\.\d MiB`)

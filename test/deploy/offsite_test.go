@@ -110,7 +110,7 @@ func (s *site) rotate(s1, box *server) {
 	box.refuses("tarn offsite release /tank/none", "has no copy of share")
 	box.types("tarn offsite release")
 	box.until("test $(zfs list -rH usb1/tarn | grep -vc '/[.]') = 1")
-	box.until("tarn offsite release /tank/home 2>&1 | grep 'no such order waits'")
+	box.until("tarn offsite release /tank/users 2>&1 | grep 'no such order waits'")
 }
 
 // attack spoils the files, and deletes and purges all that an operator can reach. It returns a time before that.
