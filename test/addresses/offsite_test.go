@@ -58,11 +58,12 @@ func TestKernelOffsite(t *testing.T) {
 	s.tarn("share set safe -e tarn:rate_limit=192K") // so that several reports fall between 2 and 6 MiB
 	s.says("replica list --share safe", "error +active")
 	s.refuses("offsite recover box --to agent1 --yes --timeout 1s", "come back all the same")
-	s.says("replica list --share safe", `full [2-5]\.\d MiB`)
+	// The dead-man still guards the lost dataset's name. When that lease ends, the transfer is interrupted and resumed.
+	s.says("replica list --share safe", `(full|resume) [2-5]\.\d MiB`)
 	s.must(s.Kill(t.Context(), "agent2"))
 	s.must(s.Start("agent2"))
 	s.tarn("offsite recover box --to agent1 --yes --timeout 5m")
-	sh("grep 'stream sent.*kind=resume' " + s.LogFile("agent2"))
+	sh("tac " + s.LogFile("agent2") + " | sed '/serving streams/q' | grep 'stream sent.*kind=resume'") // since its last start
 	sh("grep later /srv/safe/file; test -s /srv/safe/large; echo after >/srv/safe/file")
 	s.tarn("replica resync safe/box --wait")
 	sh("zfs get -rHp -t filesystem -o name,value createtxg $B | diff /tmp/before -; zfs get -rH -t filesystem -o value keystatus $B | grep unavailable")
