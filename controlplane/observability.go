@@ -199,7 +199,7 @@ func (n *Node) sampleHost(f *metrics.Fleet, v *raftfsm.View, h *tarnv1.Host) {
 		if m, ok := n.soft.Pool(h.GetId(), p.GetName()); ok {
 			total, free, health = m.GetTotalCapacityGib(), m.GetFreeCapacityGib(), m.GetHealth()
 		}
-		if api.PoolAway(v, h, p.GetName(), health) {
+		if problem.PoolAway(v, h, p.GetName(), health) {
 			continue
 		}
 		f.Pools = append(f.Pools, metrics.PoolSample{
@@ -246,7 +246,7 @@ func sampleReplica(s *tarnv1.Share, r *tarnv1.Replica, seen *tarnv1.ReplicaObser
 		Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN(),
 		RPO: assignment.ReplicaRPO(s, r).Seconds(),
 	}
-	if seen.GetLag() != nil && !api.Filling(s, r) {
+	if seen.GetLag() != nil && !problem.Filling(s, r) {
 		out.Lag = seen.GetLag().AsDuration().Seconds()
 	}
 	if at := seen.GetHeadCreatedAt(); at != nil {

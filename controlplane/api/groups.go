@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -51,7 +52,7 @@ func servingAll(v *raftfsm.View, served func(*tarnv1.Share) *tarnv1.Serving) fun
 		for _, m := range v.MembersOf(share) {
 			owner, _ := v.Replica(m.GetFencing().GetOwnerReplicaId())
 			if own := served(m); own.GetState() != whole.GetState() && raftfsm.HasData(owner) {
-				own.Reason = fmt.Sprintf("member %s: %s", quotedName(m), own.GetReason())
+				own.Reason = fmt.Sprintf("member %s: %s", problem.QuotedName(m), own.GetReason())
 				return own
 			}
 		}
@@ -74,31 +75,9 @@ func (s *replicas) checkMembers(v *raftfsm.View, who gate.Caller, group *tarnv1.
 	for _, m := range v.MembersOf(group) {
 		if beside := v.Beside(m, target); raftfsm.HasData(beside) {
 			if err := cmp.Or(s.checkKey(who, m, beside), s.checkTarget(beside, force)); err != nil {
-				return gate.Refused("id", "member %s: %s", quotedName(m), violationsOf(err)[0].GetRule())
+				return gate.Refused("id", "member %s: %s", problem.QuotedName(m), violationsOf(err)[0].GetRule())
 			}
 		}
 	}
 	return nil
-}
-
-// checkMember finds the problems of a group's member. The counts have the group as one share.
-func (t *tally) checkMember(s *tarnv1.Share) {
-	whole := t.out
-	t.out = &tarnv1.ClusterStatus{WorstLag: whole.GetWorstLag(), WorstLagReplicaId: whole.GetWorstLagReplicaId()}
-	replicas := t.view.ReplicasOfShare(s.GetId())
-	t.checkShareStatus(s)
-	t.checkLosses(s)
-	t.checkCopies(s, replicas)
-	for _, r := range replicas {
-		t.checkReplica(s, r, nil)
-	}
-	whole.WorstLag, whole.WorstLagReplicaId = t.out.GetWorstLag(), t.out.GetWorstLagReplicaId()
-	whole.DivergentCopies += t.out.GetDivergentCopies()
-	t.out = whole
-}
-
-// groupProblem identifies the problems that are listed once for all members of a group.
-type groupProblem struct {
-	groupID string
-	kind    tarnv1.ProblemKind
 }

@@ -13,6 +13,7 @@ import (
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
+	"tarn/controlplane/problem"
 	"tarn/controlplane/schedule"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -46,7 +47,7 @@ func eachMember[T any](ctx context.Context, v *raftfsm.View, group *tarnv1.Share
 	for i, m := range members {
 		asking.Go(func() (err error) {
 			if all[i], err = ask(ctx, m); err != nil {
-				return gate.Refused("at", "member %s: %s", quotedName(m), violationsOf(err)[0].GetRule())
+				return gate.Refused("at", "member %s: %s", problem.QuotedName(m), violationsOf(err)[0].GetRule())
 			}
 			return nil
 		})
@@ -143,7 +144,7 @@ func snapshotOrigins(v *raftfsm.View, whole *tarnv1.Snapshot, root *tarnv1.Repli
 			continue
 		}
 		if here, _ := v.InstanceOn(snap.GetId(), v.Beside(m, root).GetId()); here.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
-			return nil, gate.Refused("snapshot_id", "member %s does not have the snapshot there; `tarn group show %s` says why", quotedName(m), m.GetGroupId())
+			return nil, gate.Refused("snapshot_id", "member %s does not have the snapshot there; `tarn group show %s` says why", problem.QuotedName(m), m.GetGroupId())
 		}
 		all = append(all, &tarnv1.ShareOrigin{ShareId: m.GetId(), Guid: snap.GetGuid(), TakenAt: snap.GetTakenAt()})
 	}
@@ -199,7 +200,7 @@ func noteFailures(v *raftfsm.View, member *history, sources []*tarnv1.HistorySou
 	for _, r := range member.replicas {
 		for _, source := range sources {
 			if r.failure != "" && source.GetError() == "" && source.GetReplicaId() == v.Promotable(r.Replica) {
-				source.Error = "member " + quotedName(member.share) + ": " + r.failure
+				source.Error = "member " + problem.QuotedName(member.share) + ": " + r.failure
 			}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
+	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -57,7 +58,7 @@ func RecordLags(v *raftfsm.View, soft *observe.State, now time.Time) {
 		for s := range v.Shares() {
 			for _, r := range v.ReplicasOfShare(s.GetId()) {
 				var seen *tarnv1.ReplicaObservation
-				if !Filling(s, r) {
+				if !problem.Filling(s, r) {
 					seen = soft.Of(s, r, now)
 				}
 				if !yield(r.GetId(), seen) {
@@ -66,10 +67,4 @@ func RecordLags(v *raftfsm.View, soft *observe.State, now time.Time) {
 			}
 		}
 	})
-}
-
-// Filling reports whether r is a new replica of a writable share that is not complete yet. Like any
-// first copy it promises nothing, so its lag does not count.
-func Filling(s *tarnv1.Share, r *tarnv1.Replica) bool {
-	return raftfsm.Mirrored(s) && raftfsm.SlotOf(s, r.GetId()).GetState() != raftfsm.SlotComplete
 }

@@ -10,6 +10,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/notify"
+	"tarn/controlplane/problem"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -31,7 +32,7 @@ func (s *notifications) AddReceiver(ctx context.Context, req *tarnv1.AddReceiver
 	added, err := record[*tarnv1.Receiver](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		r := &raftv1.ReceiverRecord{Url: req.GetUrl(), Receiver: &tarnv1.Receiver{Id: newID(), Name: req.GetName(), Kind: to.Kind, Destination: to.String()}}
 		if req.GetName() == "" {
-			r.Receiver.Name = freeReceiverName(v, enumWord(to.Kind, "RECEIVER_KIND_"))
+			r.Receiver.Name = freeReceiverName(v, problem.EnumWord(to.Kind, "RECEIVER_KIND_"))
 		}
 		if to.Kind == tarnv1.ReceiverKind_RECEIVER_KIND_WEBHOOK {
 			r.SigningKey = make([]byte, 32)
@@ -109,18 +110,4 @@ func findReceiver(v *raftfsm.View, name string) (*raftv1.ReceiverRecord, error) 
 		return nil, &raftfsm.Error{Code: raftfsm.NotFound, Message: fmt.Sprintf("receiver %q does not exist", name)}
 	}
 	return r, nil
-}
-
-// checkReceivers adds a problem for each receiver whose deliveries keep failing.
-func (t *tally) checkReceivers() {
-	for _, r := range receiversWithProgress(t.view) {
-		if r.GetFailingSince() == nil {
-			continue
-		}
-		f := finding{
-			kind: tarnv1.ProblemKind_PROBLEM_KIND_RECEIVER_FAILING, since: r.GetFailingSince(), command: "tarn notify test " + r.GetName(),
-			about: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_RECEIVER, Id: r.GetId(), Name: r.GetName()},
-		}
-		t.addProblem(f, "notifications do not reach receiver %s: %s. Run `%s` when that is repaired.", r.GetName(), ended(r.GetError()), f.command)
-	}
 }

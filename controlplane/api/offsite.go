@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
-	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -66,9 +66,9 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 			return nil, err
 		}
 		if source := v.Beside(m, from); raftfsm.HasData(source) {
-			said := s.freshReport(source, time.Now())
+			said := s.Soft.FreshReport(source, time.Now())
 			if said.GetHeadGuid() == 0 {
-				return nil, gate.Refused("", "%s has not reported its data of share %s: start that host and import its pool; `tarn doctor` there says more", from.GetHost(), quotedName(m))
+				return nil, gate.Refused("", "%s has not reported its data of share %s: start that host and import its pool; `tarn doctor` there says more", from.GetHost(), problem.QuotedName(m))
 			}
 			c.Epochs[m.GetId()] = min(said.GetObservedEpoch(), maxEpoch)
 		}
@@ -112,15 +112,15 @@ func (s *replicas) checkLost(v *raftfsm.View, share *tarnv1.Share, vouched bool)
 
 func (s *replicas) checkReplicaLost(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica, vouched bool) error {
 	host, _ := v.Host(r.GetHostId())
-	said := s.freshReport(r, time.Now())
+	said := s.Soft.FreshReport(r, time.Now())
 	missing := said.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && !said.GetError().GetRetrying()
 	empty := r.GetId() != share.GetFencing().GetOwnerReplicaId() && said != nil && said.GetError().GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
 	switch {
 	case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || vouched && host.GetState() == tarnv1.HostState_HOST_STATE_DOWN || !hasPool(host, r.GetPool()):
 	case said.GetHeadGuid() != 0 || said.GetReady():
-		return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + quotedName(share) + " is not lost: " + host.GetName() + " has its data"}
+		return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + problem.QuotedName(share) + " is not lost: " + host.GetName() + " has its data"}
 	case !missing && !empty:
-		return gate.Refused("", "host %s has not said whether it has the data of share %s: `tarn replica show %s` says more", host.GetName(), quotedName(share), r.GetId())
+		return gate.Refused("", "host %s has not said whether it has the data of share %s: `tarn replica show %s` says more", host.GetName(), problem.QuotedName(share), r.GetId())
 	}
 	return nil
 }
@@ -158,16 +158,6 @@ func (c *core) heldOrdersOf(v *raftfsm.View, who gate.Caller, shareID string) (a
 		}
 	}
 	return all
-}
-
-// checkHeldOrders adds a problem if orders wait on an off-site host, since an intruder may have given them.
-// Deleted snapshots are routine, and do not count.
-func (t *tally) checkHeldOrders(h *tarnv1.Host) {
-	all := slices.DeleteFunc(t.heldOrders(t.view, h), func(o *tarnv1.HeldOrder) bool { return o.GetKind() == tarnv1.HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT })
-	if len(all) > 0 {
-		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, about: aboutHost(h), command: "tarn runbook held order"},
-			"off-site host %s holds back orders to destroy data: %s. Run `tarn offsite list` there to see all of them.", h.GetName(), display.HeldOrders(all))
-	}
 }
 
 // settingsAt returns Replica.offsite for a new replica at place, which may name a host and a pool. A second replica on

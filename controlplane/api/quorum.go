@@ -73,28 +73,3 @@ func (c *core) proveLeadership(ctx context.Context) error {
 	_, err := c.Log.ReadIndex(ctx)
 	return err
 }
-
-// checkQuorum fills in this node's state, and adds a problem if it runs without its peer after a
-// takeover.
-func (t *tally) checkQuorum() {
-	t.out.Node, _ = t.Quorum.Node() // nil while the node is stopping
-	t.out.ThirdVote = t.Quorum.ThirdVote(t.view)
-	if other := t.out.GetNode().GetOther(); other.GetSaidOffAt() != nil && t.out.GetNode().GetWaitsFor() == "" {
-		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(other.GetId(), other.GetName()), since: other.GetSaidOffAt(), command: "tarn setup --invite --lost " + other.GetName()}
-		t.addProblem(f, "this server goes on without %s: it was said to be off, and joins by itself when it is back. If it is lost for good, run `%s`.", other.GetName(), f.command)
-	}
-}
-
-// checkLeader adds a problem if the control plane has no leader or is waiting for another node.
-func (t *tally) checkLeader() {
-	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, about: t.aboutCluster(), command: "tarn runbook lost quorum"}
-	if other := t.out.GetNode().GetOther(); other.GetSilent() {
-		f.command = "tarn takeover --" + other.GetName() + "-is-off"
-	}
-	switch waits := t.out.GetNode().GetWaitsFor(); {
-	case waits != "":
-		t.addProblem(f, "%s", waits)
-	case t.out.GetLeaderId() == "":
-		t.addProblem(f, "no control-plane node leads: fewer than a majority of them reach each other. Start the missing nodes, or see `%s`.", f.command)
-	}
-}

@@ -126,7 +126,7 @@ func (r *recovery) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error) 
 	}
 	out := &tarnv1.CopiesAnswer{}
 	for rep := range r.v.ReplicasOnHost(r.from.GetId()) {
-		said := r.freshReport(rep, time.Now())
+		said := r.Soft.FreshReport(rep, time.Now())
 		if said == nil {
 			return nil, gate.Refused("", "%s has not reported all its copies yet", r.from.GetName())
 		}

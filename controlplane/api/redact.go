@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
-	"tarn/controlplane/reconcile"
+	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -68,10 +68,10 @@ func hideHost(r *tarnv1.Replica) {
 	if r.GetShareServer() != nil {
 		r.ShareServer.Id = ""
 	}
-	r.Error = redactError(r.GetError())
+	r.Error = problem.RedactError(r.GetError())
 	if r.GetObserved() != nil {
 		r.Observed.Mountpoint, r.Observed.KeyFile = "", ""
-		r.Observed.Error = redactError(r.Observed.GetError())
+		r.Observed.Error = problem.RedactError(r.Observed.GetError())
 	}
 	for i, d := range r.GetDivergentCopies() {
 		r.DivergentCopies[i] = copySummary(d)
@@ -83,15 +83,6 @@ func copySummary(d *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
 		return nil
 	}
 	return &tarnv1.DivergentCopy{Epoch: d.GetEpoch(), UsedBytes: d.GetUsedBytes(), CreatedAt: d.GetCreatedAt(), Reason: d.GetReason()}
-}
-
-// redactError replaces an error's message with a generic one, because the agent's text may name
-// datasets and hosts.
-func redactError(e *tarnv1.ReplicaError) *tarnv1.ReplicaError {
-	if e == nil {
-		return nil
-	}
-	return &tarnv1.ReplicaError{Code: e.GetCode(), Message: reconcile.Sentence(e), Since: e.GetSince(), Retrying: e.GetRetrying()}
 }
 
 func visibleLocations(who gate.Caller, all []*tarnv1.ExportLocation) []*tarnv1.ExportLocation {

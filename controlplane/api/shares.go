@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/problem"
 	"tarn/controlplane/schedule"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -316,7 +317,7 @@ func (s *shares) checkRevertKeys(v *raftfsm.View, who gate.Caller, share *tarnv1
 		if who.IsOperator() {
 			next = "put its key into " + seen.GetKeyFile() + " on host " + hostPart(owner.GetHost())
 		}
-		return gate.Refused("id", "share %s is encrypted, and would stay locked after a revert; nothing was changed: %s, and repeat the command", quotedName(m), next)
+		return gate.Refused("id", "share %s is encrypted, and would stay locked after a revert; nothing was changed: %s, and repeat the command", problem.QuotedName(m), next)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -34,7 +35,7 @@ func (s *replicas) ListUnknownReplicas(ctx context.Context, req *tarnv1.ListUnkn
 		}
 	}
 	for u := range reconcile.Unknown(v, s.Soft.Snapshot(time.Now(), nil)) {
-		if !listed[u.GetReplicaId()+" "+u.GetHostId()] && !hasPurgeOrder(v, u, u.GetHostId()) && matches(req.GetShareId(), u.GetShareId()) {
+		if !listed[u.GetReplicaId()+" "+u.GetHostId()] && !problem.HasPurgeOrder(v, u, u.GetHostId()) && matches(req.GetShareId(), u.GetShareId()) {
 			out.UnknownReplicas = append(out.UnknownReplicas, u)
 		}
 	}
@@ -44,12 +45,6 @@ func (s *replicas) ListUnknownReplicas(ctx context.Context, req *tarnv1.ListUnkn
 		}
 	}
 	return out, nil
-}
-
-// hasPurgeOrder reports whether the host has already been ordered to destroy the data of u.
-func hasPurgeOrder(v *raftfsm.View, u *tarnv1.UnknownReplica, hostID string) bool {
-	o, stands := v.Removal(u.GetReplicaId())
-	return stands && o.GetHostId() == hostID
 }
 
 // describePurge returns the unknown replica that a purge order refers to, with the last error that its

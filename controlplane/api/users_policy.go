@@ -14,6 +14,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/policy"
+	"tarn/controlplane/problem"
 	"tarn/internal/nearest"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -102,7 +103,7 @@ func (s *operators) TestPolicy(ctx context.Context, req *tarnv1.TestPolicyReques
 			return nil, gate.Invalid("policy", "%v", err)
 		}
 		if info, ok := connect.CallInfoForHandlerContext(ctx); ok {
-			for _, name := range unknownNames(v, rules) {
+			for _, name := range problem.UnknownNames(v, rules) {
 				info.ResponseHeader().Add(client.WarningHeader, strconv.QuoteToASCII("the policy names "+name))
 			}
 		}

@@ -179,3 +179,12 @@ func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 	}
 	return o
 }
+
+// FreshReport returns the last report about a replica, or nil if its host is silent or has restarted since.
+func (s *State) FreshReport(r *tarnv1.Replica, now time.Time) *tarnv1.ReplicaReport {
+	last := s.Contact(r)
+	if last.Host == nil || last.Replica == nil || last.Replica.Stale || now.Sub(last.Host.At) > last.TTL {
+		return nil
+	}
+	return last.Replica.Report
+}

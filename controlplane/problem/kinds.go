@@ -1,5 +1,5 @@
 // Package problem defines the kinds of problems, with their severities, alerts and runbooks, and
-// collects problems for a cluster status. Package api detects them.
+// finds the problems of a cluster.
 package problem
 
 import (

@@ -1,9 +1,11 @@
-package api
+package problem
 
 import (
 	"cmp"
 	"regexp"
+	"strconv"
 	"strings"
+	"unicode"
 
 	"tarn/controlplane/gate"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -15,7 +17,7 @@ var pastable = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]*$`)
 // shareNames counts the shares of each name in the caller's project, where commands look names up.
 func (t *tally) shareNames() map[string]int {
 	names := map[string]int{}
-	for s := range t.view.SharesOfProject(cmp.Or(t.who.Project, gate.DefaultProject)) {
+	for s := range t.View.SharesOfProject(cmp.Or(t.Who.Project, gate.DefaultProject)) {
 		names[s.GetName()]++
 	}
 	return names
@@ -25,7 +27,7 @@ func (t *tally) shareNames() map[string]int {
 // paste, or else its id.
 func (t *tally) shareRef(s *tarnv1.Share) string {
 	name := s.GetName()
-	if s.GetProjectId() == cmp.Or(t.who.Project, gate.DefaultProject) && !s.GetIsSoftDeleted() && pastable.MatchString(name) && !gate.IsUUID(name) && t.names()[name] == 1 {
+	if s.GetProjectId() == cmp.Or(t.Who.Project, gate.DefaultProject) && !s.GetIsSoftDeleted() && pastable.MatchString(name) && !gate.IsUUID(name) && t.names()[name] == 1 {
 		return name
 	}
 	return s.GetId()
@@ -38,13 +40,13 @@ func (t *tally) replicaRef(s *tarnv1.Share, r *tarnv1.Replica) string {
 		return host
 	}
 	place := r.GetAvailabilityZone()
-	if t.who.IsOperator() {
+	if t.Who.IsOperator() {
 		place = hostOf(r)
 	}
 	if t.shareRef(s) == s.GetId() || !pastable.MatchString(place) || place == "active" {
 		return r.GetId()
 	}
-	for _, other := range t.view.ReplicasOfShare(s.GetId()) {
+	for _, other := range t.View.ReplicasOfShare(s.GetId()) {
 		if other.GetId() != r.GetId() && (hostOf(other) == place || other.GetAvailabilityZone() == place) {
 			return r.GetId()
 		}
@@ -55,7 +57,7 @@ func (t *tally) replicaRef(s *tarnv1.Share, r *tarnv1.Replica) string {
 // shareText names a share in a sentence.
 func (t *tally) shareText(s *tarnv1.Share) string {
 	if t.shareRef(s) == s.GetId() {
-		return "share " + quotedName(s) + " (" + s.GetId() + ")"
+		return "share " + QuotedName(s) + " (" + s.GetId() + ")"
 	}
 	return "share " + s.GetName()
 }
@@ -65,8 +67,25 @@ func (t *tally) replicaText(s *tarnv1.Share, r *tarnv1.Replica) string {
 	if ref := t.replicaRef(s, r); ref != r.GetId() {
 		return "replica " + ref
 	}
-	return "replica " + r.GetId() + " of share " + quotedName(s)
+	return "replica " + r.GetId() + " of share " + QuotedName(s)
 }
 
 // ended returns a text of another component without its full stop, since a sentence adds its own.
 func ended(text string) string { return strings.TrimRight(text, ". ") }
+
+// QuotedName returns a share's name for use in a sentence. Members choose names, so a name with
+// unusual characters is quoted and escaped, and cannot pass for a command.
+func QuotedName(s *tarnv1.Share) string {
+	odd := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-", r)
+	}
+	if s.GetName() != "" && !strings.ContainsFunc(s.GetName(), odd) {
+		return s.GetName()
+	}
+	return strings.ReplaceAll(strconv.Quote(s.GetName()), "`", `\x60`)
+}
+
+// EnumWord returns the name of an enum value in lower case and without its prefix.
+func EnumWord(e interface{ String() string }, prefix string) string {
+	return strings.ToLower(strings.TrimPrefix(e.String(), prefix))
+}

@@ -1,4 +1,4 @@
-package api
+package problem
 
 import (
 	"cmp"
@@ -34,7 +34,7 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 		return
 	}
 	t.out.SharesNotServed++
-	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
+	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(s), since: why.GetSince(), command: "tarn share show " + s.GetId()}
 	cause := why.GetCause()
 	if raftfsm.Mirrored(s) {
@@ -47,7 +47,7 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 		t.addProblem(f, "%s is not served%s: %s.", t.shareText(s), outageDuration(why), ended(why.GetReason()))
 	case tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT, tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE, tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
 		t.addOutage(owner, s, why)
-		if reason := reconcile.FailoverBlocked(t.Policy, t.view, t.heard(), s); reason != "" {
+		if reason := reconcile.FailoverBlocked(t.Policy, t.View, t.heard(), s); reason != "" {
 			f.kind = tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED
 			t.addProblem(f, "%s does not fail over by itself: %s. See `tarn share show %s`.", t.shareText(s), ended(reason), t.shareRef(s))
 		}
@@ -59,11 +59,11 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 
 func (t *tally) addOutage(owner *tarnv1.Replica, s *tarnv1.Share, why *tarnv1.Serving) {
 	var host *tarnv1.Host
-	if t.who.IsOperator() {
-		host, _ = t.view.Host(owner.GetHostId())
+	if t.Who.IsOperator() {
+		host, _ = t.View.Host(owner.GetHostId())
 	}
 	if t.unserved[host.GetId()] == nil {
-		t.unserved[host.GetId()] = &outage{host: host, first: s, why: why, local: onlyLocalCopy(t.view, s)}
+		t.unserved[host.GetId()] = &outage{host: host, first: s, why: why, local: onlyLocalCopy(t.View, s)}
 	}
 	t.unserved[host.GetId()].shares++
 }
@@ -151,7 +151,7 @@ func (t *tally) checkSecondConsent(s *tarnv1.Share) {
 	t.addProblem(finding{
 		kind: tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED, about: aboutShare(s), since: p.GetSince(),
 		command: reconcile.Repetition(p.GetTargetReplicaId(), p.GetOpId(), p.GetConsent(), p.GetAttestation() != ""),
-	}, "a promotion of %s waits for %s.", t.shareText(s), ended(t.waitingFor(t.view, t.who, s, t.now).Text))
+	}, "a promotion of %s waits for %s.", t.shareText(s), ended(reconcile.WaitingFor(t.Policy, t.View, t.heard(), s, t.Who.IsOperator()).Text))
 }
 
 // checkLosses adds a problem for unacknowledged data losses of forced promotions.

@@ -1,8 +1,9 @@
-package api
+package problem
 
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -15,40 +16,19 @@ import (
 
 // checkMachines counts control-plane nodes and hosts, and finds their problems.
 func (t *tally) checkMachines() {
-	if list, err := (&operators{core: t.core}).raftServers(); err == nil {
-		t.out.RaftServers = list.GetServers()
-		t.checkNodes()
-	}
+	t.checkNodes()
 	t.checkQuorum()
-	t.out.CommandVersion = t.view.CommandVersion()
-	if wait := t.view.LeaseWait(); wait != 0 {
+	t.out.CommandVersion = t.View.CommandVersion()
+	if wait := t.View.LeaseWait(); wait != 0 {
 		t.out.LeaseWait = durationpb.New(wait)
 	}
-	for _, who := range t.Behind() {
+	for _, who := range t.Behind {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE, about: t.aboutCluster(), command: "tarn runbook upgrade"},
 			"the cluster stays at command version %d: %s. Upgrade or remove that node.", t.out.CommandVersion, who)
 	}
 	t.checkPolicy()
-	for h := range t.view.Hosts() {
+	for h := range t.View.Hosts() {
 		t.checkHost(h)
-	}
-}
-
-// nodeSilence is the time without contact after which a control-plane node counts as down.
-const nodeSilence = 10 * time.Second
-
-// checkNodes adds a problem for each control-plane node that is down, since one more failure may cost
-// the quorum.
-func (t *tally) checkNodes() {
-	for _, n := range t.out.GetRaftServers() {
-		if !t.leads || n.GetLeader() || n.GetLastContact() != nil && n.GetLastContact().AsDuration() <= nodeSilence {
-			continue
-		}
-		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(n.GetId(), n.GetAddress()), command: "tarn operator raft remove " + n.GetId()}
-		if n.GetLastContact() != nil {
-			f.since = timestampOrNil(t.now.Add(-n.GetLastContact().AsDuration()))
-		}
-		t.addProblem(f, "control-plane node %s does not answer: the leader cannot reach it at %s. Start it, or run `%s` and add another.", n.GetId(), n.GetAddress(), f.command)
 	}
 }
 
@@ -80,8 +60,8 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 		return
 	}
 	t.out.HostsUp++
-	if since := t.unreachableAt(h); since != nil {
-		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE, about: about, since: since, command: "tarn host show " + name},
+	if heard && !seen.Unreachable.IsZero() {
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE, about: about, since: timestampOrNil(seen.Unreachable), command: "tarn host show " + name},
 			"host %s does not answer: the leader cannot reach it at %s. Check its agent and its network.", name, h.GetGossipAddress())
 	}
 	if heard {
@@ -134,7 +114,7 @@ func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen
 	report := seen.Pools[p.GetName()]
 	about := &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_POOL, Id: h.GetId(), Name: h.GetName() + "#" + p.GetName()}
 	free, total := report.GetFreeCapacityGib(), report.GetTotalCapacityGib()
-	if health := report.GetHealth(); health != "" && health != "ONLINE" && !PoolAway(t.view, h, p.GetName(), health) {
+	if health := report.GetHealth(); health != "" && health != "ONLINE" && !PoolAway(t.View, h, p.GetName(), health) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, about: about, since: timestampOrNil(seen.LostPools[p.GetName()]), command: "tarn doctor"},
 			"pool %s of host %s is not healthy: ZFS reports it as %s. Run `tarn doctor` there.", p.GetName(), h.GetName(), health)
 	}
@@ -147,18 +127,18 @@ func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen
 
 // checkLeftovers finds orphaned datasets, divergent copies and refused agents.
 func (t *tally) checkLeftovers() {
-	for h := range t.view.Hosts() {
+	for h := range t.View.Hosts() {
 		seen, ok := t.Soft.Host(h.GetId())
 		if !ok {
 			continue
 		}
 		for _, u := range seen.Unknown {
-			if r, known := t.view.Replica(u.GetReplicaId()); (!known || r.GetHostId() != h.GetId()) && !hasPurgeOrder(t.view, u, h.GetId()) {
+			if r, known := t.View.Replica(u.GetReplicaId()); (!known || r.GetHostId() != h.GetId()) && !HasPurgeOrder(t.View, u, h.GetId()) {
 				t.out.Orphans++
 			}
 		}
 		for _, c := range seen.Orphaned {
-			if r, known := t.view.Replica(c.GetReplicaId()); !known || r.GetHostId() != h.GetId() {
+			if r, known := t.View.Replica(c.GetReplicaId()); !known || r.GetHostId() != h.GetId() {
 				t.out.DivergentCopies++
 				t.noteDivergent(c)
 			}
@@ -169,9 +149,9 @@ func (t *tally) checkLeftovers() {
 			"hosts have %s: the cluster no longer knows these replicas. Run `tarn host orphans list`, and adopt or purge each.", display.Plural(int(n), "orphaned dataset"))
 	}
 	t.checkDivergent()
-	for _, h := range t.refusals(t.view) {
+	for _, h := range t.Refused {
 		t.out.HostsRefused++
-		known, _ := t.view.Host(h.GetId())
+		known, _ := t.View.Host(h.GetId())
 		about := aboutHost(h)
 		about.Name = cmp.Or(h.GetName(), known.GetName())
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED, about: about, command: "tarn runbook TarnHostRefused"},
@@ -194,7 +174,7 @@ func (t *tally) checkDivergent() {
 		return
 	}
 	origin := "a share or group member that no longer exists"
-	if s, ok := t.view.Share(t.divergent.GetShareId()); ok {
+	if s, ok := t.View.Share(t.divergent.GetShareId()); ok {
 		origin = t.shareText(s)
 	}
 	fact := "1 divergent copy is kept: it is from %s, and may have writes that no replica has"
@@ -207,7 +187,7 @@ func (t *tally) checkDivergent() {
 
 // clockEffect returns the consequence of a host's clock, which differs from the leader's by off.
 func (t *tally) clockEffect(h *tarnv1.Host, off time.Duration) string {
-	if off > maxClockGap || off > maxClockGap/2 && t.differingPeer(t.view, h.GetId()) != "" {
+	if t.KeepsOldStates(h.GetId(), off) {
 		return "one of them is wrong, so the host removes no snapshots by age"
 	}
 	return "one of them is wrong"
@@ -225,4 +205,20 @@ func (t *tally) checkShortages(h *tarnv1.Host, about *tarnv1.ProblemResource, re
 		t.addProblem(f, "%s on host %s has only %s free: snapshots take %s, and tarn may not remove them, since no copy has reported them or they are in use. %s, or see `%s`.",
 			place, h.GetName(), display.Bytes(s.GetFreeBytes()), display.Bytes(s.GetSnapshotBytes()), remedy, f.command)
 	}
+}
+
+// checkHeldOrders adds a problem if orders wait on an off-site host, since an intruder may have given them.
+// Deleted snapshots are routine, and do not count.
+func (t *tally) checkHeldOrders(h *tarnv1.Host) {
+	all := slices.DeleteFunc(t.HeldOrders(t.View, h), func(o *tarnv1.HeldOrder) bool { return o.GetKind() == tarnv1.HeldOrderKind_HELD_ORDER_KIND_SNAPSHOT })
+	if len(all) > 0 {
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, about: aboutHost(h), command: "tarn runbook held order"},
+			"off-site host %s holds back orders to destroy data: %s. Run `tarn offsite list` there to see all of them.", h.GetName(), display.HeldOrders(all))
+	}
+}
+
+// HasPurgeOrder reports whether the host has already been ordered to destroy the data of u.
+func HasPurgeOrder(v *raftfsm.View, u *tarnv1.UnknownReplica, hostID string) bool {
+	o, stands := v.Removal(u.GetReplicaId())
+	return stands && o.GetHostId() == hostID
 }

@@ -1,8 +1,7 @@
-package api
+package problem
 
 import (
 	"cmp"
-	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -33,7 +32,7 @@ func (t *tally) checkShare(s *tarnv1.Share) {
 }
 
 func (t *tally) checkShareStatus(s *tarnv1.Share) {
-	status := t.view.ShareStatus(s)
+	status := t.View.ShareStatus(s)
 	if status == tarnv1.Status_STATUS_AVAILABLE {
 		t.out.SharesAvailable++
 		return
@@ -47,12 +46,12 @@ func (t *tally) checkShareStatus(s *tarnv1.Share) {
 	case tarnv1.Status_STATUS_UNMANAGE_ERROR:
 		text = "cannot be unmanaged: its host has found an obstacle"
 	case tarnv1.Status_STATUS_EXTENDING_ERROR, tarnv1.Status_STATUS_SHRINKING_ERROR, tarnv1.Status_STATUS_SHRINKING_POSSIBLE_DATA_LOSS_ERROR, tarnv1.Status_STATUS_REVERTING_ERROR:
-		text, next = "is "+enumWord(status, "STATUS_")+": its last change has failed", "tarn message list --resource "+s.GetId()
+		text, next = "is "+EnumWord(status, "STATUS_")+": its last change has failed", "tarn message list --resource "+s.GetId()
 	default:
 		return
 	}
 	t.out.SharesError++
-	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
+	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
 	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, about: aboutShare(s), since: owner.GetError().GetSince(), command: t.remedyFor(owner, "tarn share show "+s.GetId())},
 		"%s %s. Run `%s` to see why.", t.shareText(s), text, next)
 }
@@ -68,7 +67,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	for _, c := range r.GetDivergentCopies() {
 		t.noteDivergent(c)
 	}
-	switch state, _ := t.view.WorstCopy(s, r); state {
+	switch state, _ := t.View.WorstCopy(s, r); state {
 	case tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
 		t.out.ReplicasActive++
 	case tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
@@ -85,9 +84,9 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	t.checkRulesAndSnapshots(s, r, report)
 	if status := r.GetManualReset().GetStatus(); status != 0 {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_STATUS_RESET, about: aboutReplica(s, r), command: "tarn replica reset-state " + r.GetId() + " available"}
-		t.addProblem(f, "%s has the status %s: it was set by hand. Run `tarn replica reset-state %s available` to end that.", t.replicaText(s, r), enumWord(status, "STATUS_"), t.replicaRef(s, r))
+		t.addProblem(f, "%s has the status %s: it was set by hand. Run `tarn replica reset-state %s available` to end that.", t.replicaText(s, r), EnumWord(status, "STATUS_"), t.replicaRef(s, r))
 	}
-	if (!active || raftfsm.Mirrored(s)) && t.leads {
+	if (!active || raftfsm.Mirrored(s)) && t.Leads {
 		t.checkLag(s, r, report)
 	}
 }
@@ -95,18 +94,10 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 // lastReport returns the last report about a replica, or nil if its host is silent or has restarted
 // since.
 func (t *tally) lastReport(r *tarnv1.Replica) *tarnv1.ReplicaReport {
-	if !t.leads {
+	if !t.Leads {
 		return nil
 	}
-	return t.freshReport(r, t.now)
-}
-
-func (c *core) freshReport(r *tarnv1.Replica, now time.Time) *tarnv1.ReplicaReport {
-	last := c.Soft.Contact(r)
-	if last.Host == nil || last.Replica == nil || last.Replica.Stale || now.Sub(last.Host.At) > last.TTL {
-		return nil
-	}
-	return last.Replica.Report
+	return t.Soft.FreshReport(r, t.now)
 }
 
 // checkReplicaError adds a problem for the error that a replica's host reports, or else for the stored
@@ -117,8 +108,8 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *
 	if e == nil && !inError || away && t.mayRest(s, r) {
 		return
 	}
-	if !t.who.IsOperator() {
-		e = redactError(e)
+	if !t.Who.IsOperator() {
+		e = RedactError(e)
 	}
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), since: e.GetSince(), command: t.remedyFor(r, "tarn replica show "+r.GetId()), code: e.GetCode()}
 	verb := "reports an error"
@@ -143,7 +134,7 @@ func (t *tally) mayRest(s *tarnv1.Share, r *tarnv1.Replica) bool {
 
 // remedyFor returns the command that ends a replica's error if there is one, and otherwise the given command.
 func (t *tally) remedyFor(r *tarnv1.Replica, otherwise string) string {
-	if t.lastReport(r).GetError().GetReceivedMarks() && t.who.IsOperator() {
+	if t.lastReport(r).GetError().GetReceivedMarks() && t.Who.IsOperator() {
 		return "tarn setup --reclaim " + display.ShellWord(r.GetPool())
 	}
 	return otherwise
@@ -152,8 +143,8 @@ func (t *tally) remedyFor(r *tarnv1.Replica, otherwise string) string {
 // rootCause returns the kind of the host's or pool's problem that explains a replica's error, so that
 // one cause fires one alert. It returns UNSPECIFIED if there is none.
 func (t *tally) rootCause(s *tarnv1.Share, r *tarnv1.Replica, e *tarnv1.ReplicaError) tarnv1.ProblemKind {
-	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
-	source, _ := t.view.Host(owner.GetHostId())
+	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
+	source, _ := t.View.Host(owner.GetHostId())
 	seen, _ := t.Soft.Host(r.GetHostId())
 	if _, lost := seen.PoolLost(r.GetPool()); lost {
 		return tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY
@@ -168,7 +159,7 @@ func (t *tally) rootCause(s *tarnv1.Share, r *tarnv1.Replica, e *tarnv1.ReplicaE
 // remove.
 func (t *tally) checkRulesAndSnapshots(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
 	told := func(text string) string {
-		if t.who.IsOperator() {
+		if t.Who.IsOperator() {
 			return text
 		}
 		return reconcile.Sentence(nil)
@@ -211,4 +202,41 @@ func promiser(r *tarnv1.Replica) string {
 		return "its off-site RPO is"
 	}
 	return "its RPO is"
+}
+
+// checkMember finds the problems of a group's member. The counts have the group as one share.
+func (t *tally) checkMember(s *tarnv1.Share) {
+	whole := t.out
+	t.out = &tarnv1.ClusterStatus{WorstLag: whole.GetWorstLag(), WorstLagReplicaId: whole.GetWorstLagReplicaId()}
+	replicas := t.View.ReplicasOfShare(s.GetId())
+	t.checkShareStatus(s)
+	t.checkLosses(s)
+	t.checkCopies(s, replicas)
+	for _, r := range replicas {
+		t.checkReplica(s, r, nil)
+	}
+	whole.WorstLag, whole.WorstLagReplicaId = t.out.GetWorstLag(), t.out.GetWorstLagReplicaId()
+	whole.DivergentCopies += t.out.GetDivergentCopies()
+	t.out = whole
+}
+
+// groupProblem identifies the problems that are listed once for all members of a group.
+type groupProblem struct {
+	groupID string
+	kind    tarnv1.ProblemKind
+}
+
+// Filling reports whether r is a new replica of a writable share that is not complete yet. Like any
+// first copy it promises nothing, so its lag does not count.
+func Filling(s *tarnv1.Share, r *tarnv1.Replica) bool {
+	return raftfsm.Mirrored(s) && raftfsm.SlotOf(s, r.GetId()).GetState() != raftfsm.SlotComplete
+}
+
+// RedactError replaces an error's message with a generic one, because the agent's text may name
+// datasets and hosts.
+func RedactError(e *tarnv1.ReplicaError) *tarnv1.ReplicaError {
+	if e == nil {
+		return nil
+	}
+	return &tarnv1.ReplicaError{Code: e.GetCode(), Message: reconcile.Sentence(e), Since: e.GetSince(), Retrying: e.GetRetrying()}
 }

@@ -1,4 +1,4 @@
-package api
+package problem
 
 import (
 	"cmp"
@@ -23,7 +23,7 @@ const (
 // checkCopies adds a problem if a share has fewer complete copies than its extra specs require, or if they no
 // longer protect it.
 func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
-	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
+	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
 	if s.GetIsSoftDeleted() || isBeingRemoved(owner) {
 		return
 	}
@@ -60,7 +60,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 
 // hasOtherServer reports whether the cluster has a host that could take over from that of r.
 func (t *tally) hasOtherServer(r *tarnv1.Replica) bool {
-	for h := range t.view.Hosts() {
+	for h := range t.View.Hosts() {
 		if h.GetId() != r.GetHostId() && !h.GetOffsite() {
 			return true
 		}
@@ -95,7 +95,7 @@ func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, cop
 		report := t.lastReport(r)
 		return report != nil && report.GetError() == nil && (report.GetTransfer() != nil || report.GetReady() || report.GetMirror().GetBrickRunning())
 	}
-	if !t.leads || t.now.Sub(since.AsTime()) < longestWithoutCopy || slices.ContainsFunc(copies, filling) || len(copies) == 0 && t.waitsForGroup(s) {
+	if !t.Leads || t.now.Sub(since.AsTime()) < longestWithoutCopy || slices.ContainsFunc(copies, filling) || len(copies) == 0 && t.waitsForGroup(s) {
 		return
 	}
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: since, command: "tarn replica create " + s.GetId() + " --wait"}
@@ -112,14 +112,14 @@ func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, cop
 
 // waitsForGroup reports whether s is a member that waits for its group's first copy, which speaks for it.
 func (t *tally) waitsForGroup(s *tarnv1.Share) bool {
-	return raftfsm.IsMember(s) && !slices.ContainsFunc(t.view.ReplicasOfShare(s.GetGroupId()), func(r *tarnv1.Replica) bool {
+	return raftfsm.IsMember(s) && !slices.ContainsFunc(t.View.ReplicasOfShare(s.GetGroupId()), func(r *tarnv1.Replica) bool {
 		return raftfsm.HasData(r) && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
 	})
 }
 
 // checkBestCopy adds a problem if every complete copy of a share is far behind.
 func (t *tally) checkBestCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
-	if !t.leads {
+	if !t.Leads {
 		return
 	}
 	var best *tarnv1.Replica

@@ -1,4 +1,4 @@
-package api
+package problem
 
 import (
 	"fmt"
@@ -8,7 +8,6 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/policy"
-	"tarn/controlplane/problem"
 	"tarn/internal/nearest"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -17,21 +16,21 @@ import (
 // checkPolicy finds problems with the authorization policy: nodes that use a different one, and names
 // in it that do not exist.
 func (t *tally) checkPolicy() {
-	p := t.Policies.Policy()
+	p := t.Rules
 	t.out.RulesHash = p.Hash()
-	for _, who := range t.OtherRules() {
+	for _, who := range t.OtherRules {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn runbook TarnProblem"},
 			"the nodes do not agree on who may do what: %s. Give all control-plane nodes the same policy.yaml.", who)
 	}
-	for _, text := range unknownNames(t.view, p) {
+	for _, text := range UnknownNames(t.View, p) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn user list"},
 			"a rule of policy.yaml has no effect: it names %s Correct the name, or remove the rule.", strings.Replace(text+".", "?.", "?", 1))
 	}
 }
 
-// unknownNames returns a description of each user and project that the policy mentions but that does
+// UnknownNames returns a description of each user and project that the policy mentions but that does
 // not exist.
-func unknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
+func UnknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
 	names := p.Names()
 	if len(names.Users)+len(names.Projects) == 0 {
 		return nil
@@ -60,11 +59,11 @@ func unknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
 // checkTokens finds the user tokens that expire soon. Operators see all of them, others only their
 // own.
 func (t *tally) checkTokens() {
-	for u := range t.view.Users() {
+	for u := range t.View.Users() {
 		end := u.GetExpiresAt().AsTime()
 		life, left := end.Sub(u.GetCreatedAt().AsTime()), end.Sub(t.now)
-		warning := min(problem.TokenWarning, life/4)
-		if u.GetRevokedAt() != nil || life < problem.TokenWarning || left <= 0 || left > warning || !t.who.IsOperator() && u.GetId() != t.who.Identity.ID {
+		warning := min(TokenWarning, life/4)
+		if u.GetRevokedAt() != nil || life < TokenWarning || left <= 0 || left > warning || !t.Who.IsOperator() && u.GetId() != t.Who.Identity.ID {
 			continue
 		}
 		f := finding{

@@ -1,0 +1,164 @@
+package problem
+
+import (
+	"iter"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/gate"
+	"tarn/controlplane/observe"
+	"tarn/controlplane/policy"
+	"tarn/controlplane/reconcile"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// Input is one node's knowledge of the cluster, and the caller whose problems are wanted.
+type Input struct {
+	View *raftfsm.View
+	Who  gate.Caller
+	// Leads is false on followers, which receive no reports.
+	Leads  bool
+	Soft   *observe.State
+	Leases *observe.Leases
+	Policy reconcile.Policy
+	// Serving computes whether a share is served.
+	Serving func(*tarnv1.Share) *tarnv1.Serving
+
+	// The remaining fields are needed only for operators.
+	Rules *policy.Policy
+	// Behind and OtherRules describe the members that are too old, and those with other Rules.
+	Behind, OtherRules []string
+	Refused            map[string]*tarnv1.Host
+	Receivers          []*tarnv1.Receiver
+	HeldOrders         func(*raftfsm.View, *tarnv1.Host) []*tarnv1.HeldOrder
+	// KeepsOldStates reports whether a host removes no snapshots by age, since its clock is off by that much.
+	KeepsOldStates func(hostID string, off time.Duration) bool
+}
+
+// Fill adds the counts and the problems to a status, which describes the control plane already.
+func Fill(in Input, out *tarnv1.ClusterStatus) {
+	t := newTally(in, out)
+	t.checkAll()
+	t.problems.Fill(out)
+}
+
+// All returns every problem that Fill would count, the most important first.
+func All(in Input, status *tarnv1.ClusterStatus) []*tarnv1.Problem {
+	t := newTally(in, status)
+	t.problems.Unlimited = true
+	t.checkAll()
+	return t.problems.All()
+}
+
+func newTally(in Input, out *tarnv1.ClusterStatus) *tally {
+	t := &tally{Input: in, out: out, now: time.Now(), unserved: unserved{}, told: map[groupProblem]bool{}}
+	t.names = sync.OnceValue(t.shareNames)
+	t.heard = sync.OnceValue(func() *observe.Snapshot { return in.Soft.Snapshot(t.now, in.Leases) })
+	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share) error { return reconcile.Shortfalls(in.View, t.heard()) })
+	return t
+}
+
+// checkAll runs every check whose result the caller may see.
+func (t *tally) checkAll() {
+	v, who := t.View, t.Who
+	switch who.Grant {
+	case gate.Operator:
+		t.checkMachines()
+		t.checkShares(v.Shares())
+		t.checkLeftovers()
+		t.checkReceivers()
+		t.checkTokens()
+	case gate.Reader, gate.Member:
+		t.checkShares(v.SharesOfProject(who.Project))
+		t.checkTokens()
+	}
+	t.checkLeader()
+}
+
+// tally collects the counts and problems of one ClusterStatus. Its check methods add to them.
+type tally struct {
+	Input
+	out *tarnv1.ClusterStatus
+	now time.Time
+	// heard returns a snapshot of all reports, shortfall a function that says why a share cannot get more
+	// replicas, and names the result of shareNames. They cost time in proportion to the cluster, so they are
+	// computed on first use.
+	heard     func() *observe.Snapshot
+	shortfall func() func(*tarnv1.Share) error
+	names     func() map[string]int
+	problems  List
+	unserved  unserved
+	// divergent is the newest divergent copy so far.
+	divergent *tarnv1.DivergentCopy
+	// group is that of the share that is being checked, and told has the groups' problems so far.
+	group string
+	told  map[groupProblem]bool
+}
+
+func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
+	for s := range all {
+		if t.group = s.GetGroupId(); raftfsm.IsMember(s) {
+			t.checkMember(s)
+			continue
+		}
+		replicas, serving := t.View.ReplicasOfShare(s.GetId()), t.Serving(s)
+		t.checkShare(s)
+		t.checkServing(s, serving)
+		t.checkCopies(s, replicas)
+		for _, r := range replicas {
+			t.checkReplica(s, r, serving)
+		}
+	}
+	t.group = ""
+	t.checkOutages()
+}
+
+// finding is a problem without its text.
+type finding struct {
+	kind    tarnv1.ProblemKind
+	about   *tarnv1.ProblemResource
+	since   *timestamppb.Timestamp
+	command string
+	code    tarnv1.ReplicaErrorCode
+}
+
+func (t *tally) addProblem(f finding, format string, args ...any) {
+	if once := (groupProblem{t.group, f.kind}); t.group != "" {
+		if t.told[once] {
+			return
+		}
+		t.told[once] = true
+	}
+	t.problems.Add(&tarnv1.Problem{Kind: f.kind, Resource: f.about, Since: f.since, Command: f.command, ErrorCode: f.code}, format, args...)
+}
+
+func (t *tally) aboutCluster() *tarnv1.ProblemResource {
+	return &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_CLUSTER, Id: t.out.GetClusterId()}
+}
+
+func aboutNode(id, name string) *tarnv1.ProblemResource {
+	return &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_NODE, Id: id, Name: name}
+}
+
+func aboutHost(h *tarnv1.Host) *tarnv1.ProblemResource {
+	return &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_HOST, Id: h.GetId(), Name: h.GetName()}
+}
+
+func aboutShare(s *tarnv1.Share) *tarnv1.ProblemResource {
+	return &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_SHARE, Id: s.GetId(), Name: s.GetName(), ProjectId: s.GetProjectId()}
+}
+
+func aboutReplica(s *tarnv1.Share, r *tarnv1.Replica) *tarnv1.ProblemResource {
+	return &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_REPLICA, Id: r.GetId(), Name: s.GetName(), ProjectId: s.GetProjectId()}
+}
+
+// timestampOrNil converts at to a Timestamp, and the zero time to nil.
+func timestampOrNil(at time.Time) *timestamppb.Timestamp {
+	if at.IsZero() {
+		return nil
+	}
+	return timestamppb.New(at)
+}

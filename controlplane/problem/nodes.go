@@ -1,0 +1,61 @@
+package problem
+
+import (
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// nodeSilence is the time without contact after which a control-plane node counts as down.
+const nodeSilence = 10 * time.Second
+
+// checkNodes adds a problem for each control-plane node that is down, since one more failure may cost
+// the quorum.
+func (t *tally) checkNodes() {
+	for _, n := range t.out.GetRaftServers() {
+		if !t.Leads || n.GetLeader() || n.GetLastContact() != nil && n.GetLastContact().AsDuration() <= nodeSilence {
+			continue
+		}
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(n.GetId(), n.GetAddress()), command: "tarn operator raft remove " + n.GetId()}
+		if n.GetLastContact() != nil {
+			f.since = timestampOrNil(t.now.Add(-n.GetLastContact().AsDuration()))
+		}
+		t.addProblem(f, "control-plane node %s does not answer: the leader cannot reach it at %s. Start it, or run `%s` and add another.", n.GetId(), n.GetAddress(), f.command)
+	}
+}
+
+// checkQuorum adds a problem if this node runs without its peer after a takeover.
+func (t *tally) checkQuorum() {
+	if other := t.out.GetNode().GetOther(); other.GetSaidOffAt() != nil && t.out.GetNode().GetWaitsFor() == "" {
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(other.GetId(), other.GetName()), since: other.GetSaidOffAt(), command: "tarn setup --invite --lost " + other.GetName()}
+		t.addProblem(f, "this server goes on without %s: it was said to be off, and joins by itself when it is back. If it is lost for good, run `%s`.", other.GetName(), f.command)
+	}
+}
+
+// checkLeader adds a problem if the control plane has no leader or is waiting for another node.
+func (t *tally) checkLeader() {
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, about: t.aboutCluster(), command: "tarn runbook lost quorum"}
+	if other := t.out.GetNode().GetOther(); other.GetSilent() {
+		f.command = "tarn takeover --" + other.GetName() + "-is-off"
+	}
+	switch waits := t.out.GetNode().GetWaitsFor(); {
+	case waits != "":
+		t.addProblem(f, "%s", waits)
+	case t.out.GetLeaderId() == "":
+		t.addProblem(f, "no control-plane node leads: fewer than a majority of them reach each other. Start the missing nodes, or see `%s`.", f.command)
+	}
+}
+
+// checkReceivers adds a problem for each receiver whose deliveries keep failing.
+func (t *tally) checkReceivers() {
+	for _, r := range t.Receivers {
+		if r.GetFailingSince() == nil {
+			continue
+		}
+		f := finding{
+			kind: tarnv1.ProblemKind_PROBLEM_KIND_RECEIVER_FAILING, since: r.GetFailingSince(), command: "tarn notify test " + r.GetName(),
+			about: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_RECEIVER, Id: r.GetId(), Name: r.GetName()},
+		}
+		t.addProblem(f, "notifications do not reach receiver %s: %s. Run `%s` when that is repaired.", r.GetName(), ended(r.GetError()), f.command)
+	}
+}
