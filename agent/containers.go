@@ -18,10 +18,10 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/properties"
-	"tarn/agent/replicate"
 	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -33,7 +33,7 @@ const (
 	// walkEvery is the longest time for which a search for files in a pool's root counts. A search sets access times,
 	// which would keep idle disks awake.
 	walkEvery = 24 * time.Hour
-	// propertiesEvery is the interval between listings of a container's properties.
+	// propertiesEvery is the maximum age of a container's properties.
 	propertiesEvery = time.Minute
 	// maxContainerBytes limits the containers in one survey.
 	maxContainerBytes = 64 << 10
@@ -46,18 +46,12 @@ type walk struct {
 	files      bool
 }
 
-// listing has the properties of a container.
-type listing struct {
-	at     time.Time
-	values map[string]string
-}
-
 // hasFiles returns tree.Input.HasFiles for the pool of a base. It searches a mounted container, and judges others,
 // and those that it may not read, by their size.
 func (t *trees) hasFiles(ctx context.Context, base string) func(zfs.Dataset) bool {
 	empty := sync.OnceValues(func() (zfs.Dataset, error) { return t.storage.Dataset(ctx, base) })
 	return func(d zfs.Dataset) bool {
-		if like, err := empty(); err != nil || !replicate.MayHaveFiles(d, like.Referenced) && !d.Mounted {
+		if like, err := empty(); err != nil || !inventory.MayHaveFiles(d, like.Referenced) && !d.Mounted {
 			return false
 		} else if !d.Mounted {
 			return true
@@ -93,23 +87,21 @@ func findFile(top string) (found bool, err error) {
 
 // addProperties gives the containers of a survey their replicated properties, as far as those fit.
 func (t *trees) addProperties(ctx context.Context, root string, survey *tarnv1.TreeSurvey) {
-	maps.DeleteFunc(t.listed, func(_ string, l listing) bool { return time.Since(l.at) > propertiesEvery })
+	all, err := t.poolOf(root).Properties(ctx, propertiesEvery, root)
+	if slices.ContainsFunc(survey.GetContainers(), func(c *tarnv1.TreeContainer) bool { return all[path.Join(root, c.GetName())] == nil }) {
+		all, err = t.poolOf(root).Properties(ctx, inventory.Fresh, root)
+	}
 	size := 0
 	for i, c := range survey.GetContainers() {
-		name := path.Join(root, c.GetName())
-		if _, ok := t.listed[name]; !ok {
-			all, err := t.storage.AllProperties(ctx, name, false)
-			if err != nil {
-				survey.Containers = nil // the leader keeps the earlier ones
-				return
-			}
-			maps.DeleteFunc(all[name], func(_ string, p zfs.Property) bool {
-				return p.Source == zfs.SourceDefault || !utf8.ValidString(p.Value)
-			})
-			values, _ := properties.Of(all[name])
-			t.listed[name] = listing{time.Now(), values}
+		own := maps.Clone(all[path.Join(root, c.GetName())])
+		if err != nil || own == nil {
+			survey.Containers = nil // the leader keeps the earlier ones
+			return
 		}
-		c.Properties = t.listed[name].values
+		maps.DeleteFunc(own, func(_ string, p zfs.Property) bool {
+			return p.Source == zfs.SourceDefault || !utf8.ValidString(p.Value)
+		})
+		c.Properties, _ = properties.Of(own)
 		if size += proto.Size(c); size > maxContainerBytes {
 			survey.Containers = survey.Containers[:i]
 			return

@@ -13,9 +13,10 @@ import (
 	"strings"
 	"syscall"
 
+	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/agent/replicate"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -25,7 +26,7 @@ import (
 // Departure turns the replicas of a host back into plain datasets, without agent or control plane. It
 // requires root.
 type Departure struct {
-	Datasets []replicate.Leaving
+	Datasets []home.Leaving
 	// Aside lists the divergent copies, which are left unchanged.
 	Aside []string
 	// Unmounted has, after Run, the errors of the datasets that could not be mounted and are no active replicas.
@@ -37,13 +38,13 @@ type Departure struct {
 // PlanDeparture inspects the given ZFS pools without changing them, and returns the plan. The caller
 // must close the result.
 func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
-	storage, err := zfs.New(zfs.Config{Pools: pools, UserProperties: replicate.Marks()})
+	storage, err := zfs.New(zfs.Config{Pools: pools, UserProperties: inventory.UserProperties()})
 	if err != nil {
 		return nil, err
 	}
 	d := &Departure{storage: storage, pools: pools}
 	for _, pool := range pools {
-		all, aside, err := replicate.PlanLeave(ctx, storage, pool)
+		all, aside, err := home.PlanLeave(ctx, storage, pool)
 		if err != nil {
 			return nil, errors.Join(err, storage.Close())
 		}
@@ -60,7 +61,7 @@ func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
 			continue
 		}
 		by, failed := find.local(ctx, l.Dataset.Mountpoint)
-		if replicate.TreeOf(l.Dataset) != "" {
+		if inventory.TreeOf(l.Dataset) != "" {
 			by = zfs.WithoutDatasets(by)
 		}
 		for _, process := range by {
@@ -79,7 +80,7 @@ func (d *Departure) Run(ctx context.Context) (err error) {
 			_ = place.Seal(l.Dataset.Mountpoint, false) // its file system may have no such flag
 		}
 	}
-	d.Unmounted, err = replicate.GiveBack(ctx, d.storage, slices.Clone(d.Datasets))
+	d.Unmounted, err = home.GiveBack(ctx, d.storage, slices.Clone(d.Datasets))
 	errs := []error{err}
 	delete(bases, "")
 	for _, pool := range d.pools {
@@ -105,10 +106,10 @@ func (d *Departure) restoreOthers(ctx context.Context, pool string) error {
 		below[l.Name] = l.Stays()
 	}
 	for _, o := range list {
-		if replicate.WasFenced(o) {
+		if inventory.WasFenced(o) {
 			err = errors.Join(err, cmp.Or(d.storage.Inherit(ctx, o.Name, zfs.PropReadOnly), d.storage.Inherit(ctx, o.Name, naming.MarkFenced)))
 		}
-		below[o.Name] = below[o.Name] || below[path.Dir(o.Name)] || replicate.WasFenced(o)
+		below[o.Name] = below[o.Name] || below[path.Dir(o.Name)] || inventory.WasFenced(o)
 		automatic := o.CanMount == "on" || o.Local(naming.MarkDeferred) != ""
 		if below[o.Name] && automatic && o.Mountpoint != "" && (!o.Encrypted || o.KeyLoaded) && len(zfs.MountedAt(o.Name)) == 0 {
 			if failed := d.storage.Mount(ctx, o.Name); failed != nil {

@@ -9,13 +9,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
+	"tarn/agent/adoption"
+	"tarn/agent/divergent"
 	"tarn/agent/export"
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
-	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -28,7 +29,6 @@ type examiner struct {
 	workers *workers
 	places  home.Places
 	trees   *trees
-	surveys map[string]*retention.Survey // by pool
 }
 
 // errQuestion is the answer to a kind of inquiry that this version does not support.
@@ -85,11 +85,15 @@ func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQues
 	if err != nil || len(q.GetMemberReplicaIds()) == 0 {
 		return preview, err
 	}
-	pool, _, _ := strings.Cut(worker.Dataset(), "/")
-	seen, err := e.surveys[pool].Since(ctx, time.Now())
+	pool := e.trees.poolOf(worker.Dataset())
+	seen, err := pool.Whole(ctx)
+	versions, unlisted := pool.Versions(ctx, inventory.Fresh, cmp.Or(e.workers.assignment(q.GetReplicaId()).GetContainer(), worker.Dataset()))
+	if err = cmp.Or(err, unlisted); err != nil {
+		return nil, err
+	}
 	for _, id := range q.GetMemberReplicaIds() {
 		if member := e.workers.worker(id); member != nil {
-			total, going := member.CountSnapshots(q, seen)
+			total, going := member.CountSnapshots(q, versions, seen)
 			preview.Members, preview.MemberSnapshots = preview.GetMembers()+1, preview.GetMemberSnapshots()+int32(total)
 			preview.Total, preview.Going = preview.GetTotal()+int32(total), preview.GetGoing()+int32(going)
 			if going > 0 {
@@ -97,7 +101,7 @@ func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQues
 			}
 		}
 	}
-	return preview, err
+	return preview, nil
 }
 
 func (e *examiner) listHistory(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
@@ -124,17 +128,16 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	}
 	found, err := foresee(ctx, q)
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
-		err = replicate.ForeseeHistory(ctx, e.storage, q, found)
+		err = adoption.ForeseeHistory(ctx, e.storage, q, found)
 	}
 	return found, err
 }
 
 func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
-	found, err := replicate.Foresee(ctx, replicate.Config{
-		Engine: e.storage, Pool: pool, Base: e.cfg.Base, Places: e.places, Assigned: e.workers.datasetOf,
-		Unprivileged: e.cfg.Helper.Socket != "", Lacks: replicate.Lacks{MountProperties: e.cfg.Storage == StorageDir},
-	}, q)
+	found, err := adoption.Host{
+		Engine: e.storage, Places: e.places, Base: e.cfg.root(pool), Assigned: e.workers.datasetOf, Unprivileged: e.cfg.Helper.Socket != "", NoPaths: e.cfg.Storage == StorageDir,
+	}.Foresee(ctx, q)
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
 	}
@@ -169,7 +172,7 @@ func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFind
 	if e.cfg.Export.Server != exportKernel {
 		return nil
 	}
-	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, cmp.Or(found.GetMountpoint(), found.GetPath()), slices.Contains(found.GetSwitchedOff(), propShareNFS)), e.cfg.CheckExports())
+	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, cmp.Or(found.GetMountpoint(), found.GetPath()), slices.Contains(found.GetSwitchedOff(), zfs.PropShareNFS)), e.cfg.CheckExports())
 }
 
 // foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in
@@ -222,7 +225,7 @@ func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*ta
 func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion) (*tarnv1.DivergentDetail, error) {
 	var problems []error
 	for _, p := range e.cfg.Pools {
-		detail, err := replicate.NewCopies(e.storage, e.cfg.root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
+		detail, err := divergent.New(e.storage, e.cfg.root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
 		if err == nil {
 			detail.Reading = e.readInstructions(detail)
 			return detail, nil

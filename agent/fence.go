@@ -13,10 +13,10 @@ import (
 
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
+	"tarn/agent/inventory"
 	"tarn/agent/lease"
 	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/agent/replicate"
 	"tarn/agent/tree"
 	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -85,16 +85,16 @@ func fenceNewcomers(t lease.Target) error {
 	ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
 	defer cancel()
 	pool, _, _ := strings.Cut(t.Dataset, "/")
-	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: replicate.Marks()})
+	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: inventory.UserProperties()})
 	if err != nil {
 		return err
 	}
 	defer storage.Close() //nolint:errcheck // its commands have ended
-	lister := trees{storage: storage, created: map[zfs.GUID]int64{}}
+	lister := trees{storage: storage, created: map[zfs.GUID]int64{}, pools: map[string]*inventory.Pool{pool: inventory.New(storage, path.Dir(t.Dataset))}}
 	survey, _, err := lister.survey(ctx, tree.Input{
 		Root: t.Container.Root, Base: path.Dir(t.Dataset), Tree: &tarnv1.Tree{Container: true, Exclude: strings.Split(t.Container.Exclude, "\n")},
 		Assigned: func(string) bool { return true }, Predates: lister.createdBefore(ctx, t.Container.Since),
-	})
+	}, false)
 	err = unlessMissing(err)
 	fenced := map[string]bool{}
 	for _, d := range survey.GetFound() {
@@ -125,13 +125,13 @@ func currentName(ctx context.Context, replica, recorded string) string {
 	pool, _, _ := strings.Cut(recorded, "/")
 	found := make(chan string, 1)
 	go func() { // a hung pool blocks only this goroutine
-		storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: replicate.Marks()})
+		storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: inventory.UserProperties()})
 		if err != nil {
 			found <- recorded
 			return
 		}
 		defer storage.Close() //nolint:errcheck // it has only read
-		found <- replicate.Locate(ctx, storage, replica, recorded)
+		found <- inventory.Locate(ctx, storage, replica, recorded)
 	}()
 	select {
 	case name := <-found:

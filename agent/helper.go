@@ -16,11 +16,11 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/lease"
 	"tarn/agent/mirror"
 	"tarn/agent/place"
 	"tarn/agent/privsep"
-	"tarn/agent/replicate"
 	"tarn/agent/units"
 	"tarn/internal/account"
 )
@@ -211,8 +211,8 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 		errs = append(errs, unlessMissing(err))
 		for _, d := range list {
 			name, assignments := home.Assignments(d)
-			if id := replicate.PlacedBy(d, cfg.root(pool.Name)); id != "" {
-				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: replicate.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
+			if id := inventory.PlacedBy(d, cfg.root(pool.Name)); id != "" {
+				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: inventory.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
 				errs = append(errs, places.PutRenamed(name, place.Record{Renaming: place.Taken, Found: d.Mountpoint, Original: assignments}, privsep.CheckPath))
 			}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inventory"
 	"tarn/agent/properties"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
@@ -104,7 +105,7 @@ func (l *lender) look(ctx context.Context) {
 func (l *lender) find(ctx context.Context, a *tarnv1.Assignment, name string) (zfs.Dataset, zfs.Version, error) {
 	guid := zfs.GUID(a.GetOffsite().GetLentGuid())
 	list, err := l.storage.Datasets(ctx, cmp.Or(name, a.GetPool()))
-	i := slices.IndexFunc(list, func(d zfs.Dataset) bool { share, _ := replicate.Owner(d); return d.GUID == guid && share != "" })
+	i := slices.IndexFunc(list, func(d zfs.Dataset) bool { share, _ := inventory.Owner(d); return d.GUID == guid && share != "" })
 	if i < 0 {
 		return zfs.Dataset{}, zfs.Version{}, cmp.Or(err, fmt.Errorf("pool %s no longer has the copy with the GUID %s", a.GetPool(), guid))
 	}
@@ -119,7 +120,7 @@ func (l *lender) grant(peerHostID string) (stream.Grant, error) {
 	if i < 0 || d.Name == "" {
 		return stream.Grant{}, fmt.Errorf("host %s recovers nothing from replica %s yet: %w", peerHostID, a.GetReplicaId(), stream.ErrDenied)
 	}
-	g := stream.Grant{Dataset: d.Name, Epoch: a.GetEpoch(), Raw: d.Encrypted, Flags: replicate.FlagsOf(d), Replicas: []string{a.GetPeers()[i].GetReplicaId()}}
+	g := stream.Grant{Dataset: d.Name, Epoch: a.GetEpoch(), Raw: d.Encrypted, Flags: inventory.FlagsOf(d), Replicas: []string{a.GetPeers()[i].GetReplicaId()}}
 	g.Past = func(_ string, _ []zfs.GUID, versions zfs.History) map[zfs.GUID]bool {
 		all := map[zfs.GUID]bool{}
 		for _, v := range versions {

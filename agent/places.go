@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
@@ -105,10 +103,10 @@ func Hand(ctx context.Context, cfg Config, dataset string, tree bool) (takeBack 
 		return takeBack, err
 	}
 	d, err := storage.Dataset(ctx, dataset)
-	if err = errors.Join(err, storage.Close()); err != nil || !tree && cfg.Helper.Adopt && !place.IsSystemPath(replicate.PathOf(d)) {
+	if err = errors.Join(err, storage.Close()); err != nil || !tree && cfg.Helper.Adopt && !place.IsSystemPath(inventory.PathOf(d)) {
 		return takeBack, err
 	}
-	if err := AllowDataset(cfg, dataset, replicate.PathOf(d), tree); err != nil {
+	if err := AllowDataset(cfg, dataset, inventory.PathOf(d), tree); err != nil {
 		return takeBack, err
 	}
 	return func() error { return place.Disallow(cfg.rootDir(), dataset, tree) }, nil
@@ -122,132 +120,12 @@ func HandNewTree(cfg Config, dataset, dir string) error {
 	return AllowDataset(cfg, dataset, dir, true)
 }
 
-// inPlace returns the ids of the assigned replicas that are in place on a pool, by their datasets.
-func (w *workers) inPlace(pool string) map[string]string {
-	ids := map[string]string{}
-	for _, as := range w.assignments() {
-		if name := w.cfg.place(as); name != "" && as.GetPool() == pool {
-			ids[name] = as.GetReplicaId()
-		}
-	}
-	return ids
-}
-
 // datasetOf returns the dataset of an assigned replica, or "".
 func (w *workers) datasetOf(replicaID string) string {
 	if as := w.assignment(replicaID); as != nil {
 		return w.cfg.dataset(as)
 	}
 	return ""
-}
-
-// replicaListing is the storage for the tasks that look at all replicas of a pool: its listings of the
-// base have the replicas in place, too.
-type replicaListing struct {
-	*hostStorage
-	workers *workers
-	root    string
-}
-
-// placed returns the replicas in place that a listing of root has to add.
-func (l replicaListing) placed(root string) map[string]string {
-	if root != l.root {
-		return nil
-	}
-	return l.workers.inPlace(path.Dir(root))
-}
-
-// tops returns the datasets whose listings cover the replicas in placed. A tree is listed from its root.
-func (l replicaListing) tops(placed map[string]string) (names []string) {
-	roots := map[string]bool{}
-	for name, id := range placed {
-		roots[strings.TrimSuffix(name, "/"+l.workers.assignment(id).GetMemberName())] = true
-	}
-	for name := range roots {
-		above := path.Dir(name)
-		for above != "." && !roots[above] {
-			above = path.Dir(above)
-		}
-		if above == "." {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// Datasets leaves out a dataset that has only the name of a replica in place.
-func (l replicaListing) Datasets(ctx context.Context, root string) ([]zfs.Dataset, error) {
-	list, err := l.hostStorage.Datasets(ctx, root)
-	if err == nil && !strings.HasPrefix(root+"/", l.root+"/") {
-		if list = l.onlyOwn(list, l.placed(l.root)); len(list) == 0 || list[0].Name != root {
-			return nil, zfs.ErrNotExist
-		}
-	}
-	placed := l.placed(root)
-	for _, name := range l.tops(placed) {
-		more, failed := l.hostStorage.Datasets(ctx, name)
-		list, err = append(list, l.onlyOwn(more, placed)...), errors.Join(err, unlessMissing(failed))
-	}
-	return list, err
-}
-
-// onlyOwn returns the replicas in place of a sorted listing, and their children that have no replica's name.
-func (l replicaListing) onlyOwn(list []zfs.Dataset, placed map[string]string) []zfs.Dataset {
-	own := map[string]bool{}
-	return slices.DeleteFunc(list, func(d zfs.Dataset) bool {
-		own[d.Name] = l.isOwn(d)
-		return !own[d.Name] && (placed[d.Name] != "" || !own[path.Dir(d.Name)])
-	})
-}
-
-func (l replicaListing) isOwn(d zfs.Dataset) bool {
-	return l.workers.datasetOf(replicate.PlacedBy(d, l.root)) == d.Name
-}
-
-// VersionsBelow implements retention.SurveyEngine.
-func (l replicaListing) VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error) {
-	return withPlaced(l, root, func(name string) (map[string][]zfs.Version, error) { return l.hostStorage.VersionsBelow(ctx, name) })
-}
-
-// AllProperties implements pools.PropertyLister.
-func (l replicaListing) AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error) {
-	return withPlaced(l, root, func(name string) (map[string]zfs.Properties, error) {
-		return l.hostStorage.AllProperties(ctx, name, below || name != root)
-	})
-}
-
-// Shared implements sharer.
-func (l replicaListing) Shared(ctx context.Context, root string) (map[string][]string, error) {
-	shared, err := withPlaced(l, root, func(name string) (map[string][]string, error) { return l.hostStorage.Shared(ctx, name) })
-	for name := range l.placed(root) {
-		if _, listed := shared[name]; listed {
-			if _, foreign := l.Datasets(ctx, name); foreign != nil {
-				delete(shared, name)
-			}
-		}
-	}
-	return shared, err
-}
-
-// withPlaced returns the listing of root, and adds the entry of each replica in place.
-func withPlaced[T any](l replicaListing, root string, list func(root string) (map[string]T, error)) (map[string]T, error) {
-	all, err := list(root)
-	if err != nil {
-		return all, err
-	}
-	merged := map[string]T{}
-	maps.Copy(merged, all)
-	placed := l.placed(root)
-	for _, top := range l.tops(placed) {
-		more, failed := list(top)
-		for name, entry := range more {
-			if placed[name] != "" {
-				merged[name] = entry
-			}
-		}
-		err = errors.Join(err, unlessMissing(failed))
-	}
-	return merged, err
 }
 
 // unlessMissing returns nil if err says that there is no file system of that name.

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"path/filepath"
 	"slices"
 
 	"tarn/agent/cadence"
+	"tarn/agent/inventory"
 	"tarn/agent/pools"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
@@ -21,40 +21,31 @@ import (
 // hostPools groups the background tasks that work on whole pools rather than on single replicas.
 type hostPools struct {
 	*pools.Watch
-	damages    *pools.Damages
-	orphans    *pools.Orphans
-	purges     *pools.Purges
-	sharing    []*sharing
-	cadences   map[string]*cadence.Cadence // by pool
-	rooms      map[string]*pools.Room      // by pool
-	properties []*pools.Properties
-	board      *stream.Board // announces the newest snapshots to receivers
-	clocks     *retention.Clocks
-	surveys    map[string]*retention.Survey // by pool
-	workers    *workers
+	damages     *pools.Damages
+	orphans     *pools.Orphans
+	purges      *pools.Purges
+	inventories map[string]*inventory.Pool  // by pool
+	cadences    map[string]*cadence.Cadence // by pool
+	rooms       map[string]*pools.Room      // by pool
+	properties  []*pools.Properties
+	board       *stream.Board // announces the newest snapshots to receivers
+	clocks      *retention.Clocks
+	workers     *workers
 	// news triggers a report, and again triggers a new registration.
 	news, again signal
 }
 
 func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
 	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, rooms: map[string]*pools.Room{}, board: stream.NewBoard()}
-	p.clocks, p.surveys = retention.NewClocks(), map[string]*retention.Survey{}
+	p.clocks, p.inventories = retention.NewClocks(), map[string]*inventory.Pool{}
 	var names []string
-	roots := map[string]string{}
 	for _, pool := range cfg.Pools {
 		names = append(names, pool.Name)
-		roots[pool.Name] = cfg.root(pool.Name)
-		p.watchReplicas(storage, pool.Name, roots[pool.Name], cfg.Logger)
-		var err error
-		p.cadences[pool.Name], err = cadence.New(cadence.Config{
-			Engine: replicaListing{storage, workers, roots[pool.Name]}, Root: roots[pool.Name], Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool.Name),
-			CheapCalls: cfg.Storage == StorageDir,
-		})
-		if err != nil {
+		if err := p.add(cfg, storage, pool.Name); err != nil {
 			return nil, err
 		}
 	}
-	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Roots: roots, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
+	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
 	if len(cfg.Interfaces) > 0 {
 		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
 	}
@@ -68,21 +59,21 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 	return p, nil
 }
 
-// watchReplicas sets up the monitoring of one pool's free space and of its replicas' properties and exports.
-func (p *hostPools) watchReplicas(storage *hostStorage, pool, root string, log *slog.Logger) {
-	listing := replicaListing{storage, p.workers, root}
-	p.surveys[pool] = retention.NewSurvey(listing, root)
-	p.sharing = append(p.sharing, &sharing{storage: listing, roots: []string{root}, log: log})
-	p.properties = append(p.properties, &pools.Properties{Storage: listing, Root: root, Log: log, Workers: func() []*replicate.Worker {
-		return p.workers.on(pool)
-	}})
-	p.rooms[pool] = &pools.Room{Storage: listing, Root: root, Freeing: storage.freeingFunc(pool), Log: log, Replicas: func() (list []pools.Shedder) {
-		all := p.workers.on(pool)
-		for _, w := range all {
+// add sets up the inventory of one pool, and the tasks that read it.
+func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err error) {
+	seen := inventory.New(storage.Storage, cfg.root(pool))
+	p.inventories[pool] = seen
+	p.properties = append(p.properties, &pools.Properties{Inventory: seen, Set: storage.Set, Log: cfg.Logger, Workers: func() []*replicate.Worker { return p.workers.on(pool) }})
+	p.rooms[pool] = &pools.Room{Storage: storage, Inventory: seen, Freeing: storage.freeingFunc(pool), Log: cfg.Logger, Replicas: func() (list []pools.Shedder) {
+		for _, w := range p.workers.on(pool) {
 			list = append(list, w)
 		}
 		return list
 	}}
+	p.cadences[pool], err = cadence.New(cadence.Config{
+		Engine: storage, Inventory: seen, Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool), CheapCalls: cfg.Storage == StorageDir,
+	})
+	return err
 }
 
 // Run runs all background tasks of the pools until ctx ends.
@@ -91,8 +82,8 @@ func (p *hostPools) Run(ctx context.Context) error {
 	for pool, cadence := range p.cadences {
 		parts = append(parts, cadence.Run, p.rooms[pool].Run)
 	}
-	for i, watch := range p.properties {
-		parts = append(parts, watch.Run, p.sharing[i].run)
+	for _, watch := range p.properties {
+		parts = append(parts, watch.Run)
 	}
 	return runAll(ctx, parts...)
 }
@@ -173,7 +164,7 @@ func (p *preparer) properties(pool string) map[string]string {
 	if p.cfg.Storage == StorageDir {
 		return props
 	}
-	for _, name := range []string{propShareNFS, zfs.PropSetuid, zfs.PropDevices} {
+	for _, name := range []string{zfs.PropShareNFS, zfs.PropSetuid, zfs.PropDevices} {
 		props[name] = "off"
 	}
 	props[zfs.PropReadOnly], props[zfs.PropSystemdIgnore] = "on", "on"
@@ -182,5 +173,3 @@ func (p *preparer) properties(pool string) map[string]string {
 	}
 	return props
 }
-
-const propShareNFS = "sharenfs"

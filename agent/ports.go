@@ -31,6 +31,5 @@ type Storage interface {
 	retention.Reclaimer
 	pools.Inventory
 	pools.Surveyor
-	sharer
 	io.Closer
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/divergent"
 	"tarn/agent/pools"
-	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -27,7 +27,7 @@ func (p *purger) purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 	if _, here := p.cfg.pool(pool); !here {
 		return fmt.Errorf("purge %s: this host has no pool %q", o.GetDataset(), pool)
 	}
-	if err := replicate.NewCopies(p.storage, p.cfg.root(pool)).Purge(ctx, o); err != nil {
+	if err := divergent.New(p.storage, p.cfg.root(pool)).Purge(ctx, o); err != nil {
 		return err
 	}
 	p.awaitUnlisted(ctx, o)

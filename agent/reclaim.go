@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/agent/replicate"
 	"tarn/zfs"
 )
 
@@ -102,7 +102,7 @@ func ownMarks(ctx context.Context, storage Storage, name string) error {
 }
 
 func withPool(ctx context.Context, pool string, use func(Storage, []zfs.Dataset) error) error {
-	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: replicate.Marks()})
+	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: inventory.UserProperties()})
 	if err != nil {
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/privsep"
-	"tarn/agent/replicate"
 	"tarn/metrics"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
@@ -89,7 +89,7 @@ func openZFS(cfg Config, meter zfs.Meter) (Storage, error) {
 	for _, p := range cfg.Pools {
 		pools = append(pools, p.Name)
 	}
-	settings := zfs.Config{Pools: pools, UserProperties: replicate.Marks(), ReceivePatience: cfg.Stream.ReceiveTimeout, Meter: meter, Logger: cfg.Logger}
+	settings := zfs.Config{Pools: pools, UserProperties: inventory.UserProperties(), ReceivePatience: cfg.Stream.ReceiveTimeout, Meter: meter, Logger: cfg.Logger}
 	if cfg.Helper.Socket != "" {
 		settings.Launcher = privsep.Client{Socket: cfg.Helper.Socket}
 	}

@@ -6,16 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/agent/replicate"
 	"tarn/agent/tree"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -37,11 +36,11 @@ type trees struct {
 	storage Storage
 	workers *workers
 	places  home.Places
+	pools   map[string]*inventory.Pool // by name
 	// The maps belong to run.
 	created map[zfs.GUID]int64    // seconds since 1970
 	last    map[string]lastSurvey // by the replica of the group's share
 	walked  map[zfs.GUID]walk
-	listed  map[string]listing   // by the name of a container
 	missing map[string]time.Time // since when, by the replica of the member
 	// recovering has the groups that were being recovered at their last visit, by replica.
 	recovering map[string]bool
@@ -56,7 +55,7 @@ type lastSurvey struct {
 // run surveys until ctx ends.
 func (t *trees) run(ctx context.Context) error {
 	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, map[zfs.GUID]int64{}
-	t.walked, t.listed, t.recovering = map[zfs.GUID]walk{}, map[string]listing{}, map[string]bool{}
+	t.walked, t.recovering = map[zfs.GUID]walk{}, map[string]bool{}
 	for ticker := time.Tick(surveyEvery / 2); ; {
 		select {
 		case <-ctx.Done():
@@ -112,7 +111,7 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	excluded, volumes := []zfs.Dataset{}, map[string]bool{}
 	in.Excluded, in.HasFiles = func(d zfs.Dataset) { excluded = append(excluded, d) }, t.hasFiles(ctx, in.Base)
 	in.Unspared = func(name string) { volumes[name] = true }
-	survey, unseen, err := t.survey(ctx, in)
+	survey, unseen, err := t.survey(ctx, in, t.last[id].state == now)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
 		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch(), group.GetPreparingOpId())
 	}
@@ -122,7 +121,9 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	}
 	t.follow(in, survey, unseen)
 	survey.OpId = report.GetDemoteAck().GetOpId()
-	t.addProperties(ctx, in.Root, survey)
+	if len(survey.GetContainers()) > 0 {
+		t.addProperties(ctx, in.Root, survey)
+	}
 	err = t.spare(ctx, group, excluded, volumes) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
 	return errors.Join(err, t.deferMounts(ctx, group, excluded))
@@ -185,49 +186,42 @@ func (t *trees) input(root string, settings *tarnv1.Tree) tree.Input {
 	}
 }
 
-// survey lists a tree. It lists the whole pool only if a member is missing, and the exports of ZFS only if
-// a dataset is new.
-func (t *trees) survey(ctx context.Context, in tree.Input) (survey *tarnv1.TreeSurvey, unseen []string, err error) {
-	if in.Volumes, err = t.volumes(ctx, in); err != nil {
+func (t *trees) poolOf(dataset string) *inventory.Pool {
+	pool, _, _ := strings.Cut(dataset, "/")
+	return t.pools[pool]
+}
+
+// survey compares a tree with its members. It needs the whole pool only if a member is missing, and the properties
+// only if a dataset is new. A routine survey shares a view that may be some seconds old.
+func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey *tarnv1.TreeSurvey, unseen []string, err error) {
+	pool := t.poolOf(in.Root)
+	var seen *inventory.View
+	if routine {
+		seen, err = pool.Datasets(ctx, surveyEvery/2, in.Root)
+	} else {
+		seen, err = pool.Only(ctx, in.Root)
+	}
+	if err == nil && seen.Named(in.Root) == nil {
+		err = fmt.Errorf("%s: %w", in.Root, zfs.ErrNotExist)
+	}
+	if in.Datasets = seen.Tree(in.Root); err == nil {
+		in.Volumes, err = t.volumes(ctx, in)
+	}
+	if err != nil {
 		return nil, nil, err
 	}
-	pool, _, _ := strings.Cut(in.Root, "/")
-	for _, top := range slices.Compact([]string{in.Root, pool}) {
-		if in.Datasets, err = t.storage.Datasets(ctx, top); err != nil {
+	if survey, unseen = tree.Survey(in); len(unseen) > 0 {
+		if seen, err = pool.Whole(ctx); err != nil {
 			return nil, nil, err
 		}
-		if !slices.ContainsFunc(in.Datasets, func(d zfs.Dataset) bool { return d.Name == in.Root }) {
-			return nil, nil, fmt.Errorf("%s: %w", in.Root, zfs.ErrNotExist)
-		}
-		if survey, unseen = tree.Survey(in); len(unseen) == 0 {
-			break
-		}
+		in.Datasets = seen.All
+		survey, unseen = tree.Survey(in)
 	}
 	if len(survey.GetFound()) > 0 {
-		in.Shared, err = t.shared(ctx, in, survey.GetFound())
+		in.Properties, err = pool.Properties(ctx, inventory.Fresh, in.Root)
 		survey, unseen = tree.Survey(in)
 	}
 	return survey, unseen, err
-}
-
-// shared returns the datasets of a tree that ZFS exports by itself, with those of found that inherit the
-// export from a container. The export of a root that is a member ends with its adoption.
-func (t *trees) shared(ctx context.Context, in tree.Input, found []*tarnv1.TreeDataset) (map[string][]string, error) {
-	shared, err := t.storage.Shared(ctx, in.Root)
-	if !in.Tree.GetContainer() {
-		delete(shared, in.Root)
-	}
-	for i := 0; i < len(found) && len(shared) > 0 && err == nil; i++ {
-		name := in.Root + "/" + found[i].GetName()
-		for above := path.Dir(name); above != "." && shared[name] == nil && err == nil; above = path.Dir(above) {
-			if shared[above] != nil {
-				var own map[string][]string
-				own, err = t.storage.Shared(ctx, name)
-				maps.Copy(shared, own)
-			}
-		}
-	}
-	return shared, err
 }
 
 func (t *trees) volumes(ctx context.Context, in tree.Input) (all []tree.Volume, err error) {
@@ -247,7 +241,7 @@ func (t *trees) volumes(ctx context.Context, in tree.Input) (all []tree.Volume, 
 // foreseeTree previews the adoption of a tree, or of the root of its copy.
 func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	root, err := e.storage.Dataset(ctx, q.GetDataset())
-	container := q.GetTree().GetContainer() || !q.GetSecondary() && err == nil && replicate.IsContainer(root)
+	container := q.GetTree().GetContainer() || !q.GetSecondary() && err == nil && inventory.IsContainer(root)
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
 	if !container {
 		found, err = e.foreseeDataset(ctx, q)
@@ -262,7 +256,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	if found.Tree = new(tarnv1.TreeSurvey); found.GetObstacle() == "" {
 		in := e.trees.input(root.Name, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
 		in.HasFiles = (&trees{storage: e.storage, walked: map[zfs.GUID]walk{}}).hasFiles(ctx, in.Base)
-		found.Tree, _, err = e.trees.survey(ctx, in)
+		found.Tree, _, err = e.trees.survey(ctx, in, false)
 	}
 	return found, err
 }

@@ -111,7 +111,7 @@ func TestPoolComesAndGoes(t *testing.T) {
 	if d, err := storage.Dataset(t.Context(), pool.Name+"/tarn/"+replica); err != nil || d.RefQuota != 1<<30 || d.Quota != 0 {
 		t.Errorf("size in force: %+v, %v", d, err)
 	}
-	root, err := storage.Get(t.Context(), pool.Name+"/tarn/"+replica, propShareNFS, "setuid", "devices")
+	root, err := storage.Get(t.Context(), pool.Name+"/tarn/"+replica, zfs.PropShareNFS, "setuid", "devices")
 	must(err)
 	for name, value := range root {
 		if value.Value != "off" {

@@ -106,7 +106,7 @@ func withNoauto(props map[string]string) map[string]string {
 // Dataset returns the state of one filesystem.
 func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) {
 	defer h.cfg.Meter.Time(&ctx, "get", &err)()
-	list, err := h.describe(ctx, name, false)
+	list, err := h.describe(ctx, scope{roots: []string{name}})
 	if err != nil {
 		return Dataset{}, err
 	}
@@ -120,48 +120,54 @@ func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) 
 // zfs-fuse). Volumes are omitted.
 func (h *Host) Datasets(ctx context.Context, root string) (_ []Dataset, err error) {
 	defer h.cfg.Meter.Time(&ctx, "list", &err)()
-	list, err := h.describe(ctx, root, true)
-	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
-	return list, err
+	return h.describe(ctx, scope{roots: []string{root}, below: true})
 }
 
-func (h *Host) describe(ctx context.Context, root string, below bool) ([]Dataset, error) {
-	if err := h.allow(ctx, "get", root); err != nil { // also probes which properties this version has
+// DatasetsOf is Datasets for several roots of one pool. It leaves out those that are missing.
+func (h *Host) DatasetsOf(ctx context.Context, roots []string) (_ []Dataset, err error) {
+	defer h.cfg.Meter.Time(&ctx, "list", &err)()
+	return h.describe(ctx, scope{roots: roots, below: true, optional: true})
+}
+
+// scope selects the filesystems of a listing: the roots, and with below all under them. optional roots may be missing.
+type scope struct {
+	roots           []string
+	below, optional bool
+}
+
+func (h *Host) describe(ctx context.Context, s scope) ([]Dataset, error) {
+	if err := h.allow(ctx, "get", s.roots...); err != nil { // also probes which properties this version has
 		return nil, err
 	}
-	records, err := h.records(ctx, root, below, h.propertyLists())
+	records, err := h.records(ctx, s, h.propertyLists())
 	if err != nil {
 		return nil, err
 	}
 	list, err := datasetsOf(records)
 	if err != nil {
-		return nil, parseError("get", root, err)
+		return nil, parseError("get", s.roots[0], err)
 	}
 	if !h.isFuse() {
 		discountBinds(list)
 	}
+	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
 	return list, nil
 }
 
 // records runs zfs get once for each list of properties.
-func (h *Host) records(ctx context.Context, root string, below bool, lists []string) ([]record, error) {
-	if err := h.allow(ctx, "get", root); err != nil {
+func (h *Host) records(ctx context.Context, s scope, lists []string) (records []record, _ error) {
+	flags, names, err := h.targets(ctx, s)
+	if err != nil || len(names) == 0 {
 		return nil, err
 	}
-	targets, err := h.targets(ctx, root, below)
-	if err != nil {
-		return nil, err
-	}
-	var records []record
 	for _, props := range lists {
-		args := append([]string{"get", "-Hp", "-o", "name,property,value,source"}, targets.flags...)
-		out, err := h.run(ctx, "get", root, append(append(args, props), targets.names...)...)
-		if err != nil && !(below && othersVanished(err, root)) {
+		out, err := h.runListing(ctx, "get", s, slices.Concat([]string{"-Hp", "-o", "name,property,value,source"}, flags, []string{props}, names)...)
+		if err != nil {
 			return nil, err
 		}
-		part, err := parseRecords(string(out))
+		part, err := parseRecords(out)
 		if err != nil {
-			return nil, parseError("get", root, err)
+			return nil, parseError("get", s.roots[0], err)
 		}
 		records = append(records, part...)
 	}
@@ -172,44 +178,49 @@ func parseError(op, object string, err error) *Error {
 	return &Error{Op: op, Object: object, Class: ErrUnclassified, Text: "answer not understood: " + err.Error(), Next: nextStep(ErrUnclassified, object, "")}
 }
 
-// othersVanished reports whether a listing failed only because datasets below root were destroyed or
-// renamed while it ran.
-func othersVanished(err error, root string) bool {
-	var e *Error
-	if !errors.As(err, &e) || e.Class != ErrNotExist {
+// runListing runs zfs get or zfs list. Both go on after a name that they cannot open.
+func (h *Host) runListing(ctx context.Context, verb string, s scope, args ...string) (string, error) {
+	out, err := h.run(ctx, verb, s.roots[0], append([]string{verb}, args...)...)
+	if err != nil && !s.excuses(err) {
+		return "", err
+	}
+	return string(out), nil
+}
+
+// excuses reports whether a listing failed only for datasets that may be missing: optional roots, which may also be
+// volumes, and datasets below the roots that were destroyed or renamed while it ran.
+func (s scope) excuses(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Class != ErrNotExist && e.Class != ErrInvalid {
 		return false
 	}
-	for line := range strings.Lines(e.Text) {
-		if strings.Contains(line, "'"+root+"'") || !strings.Contains(line, "'"+root+"/") || !strings.Contains(line, "does not exist") {
+	text := e.Text
+	if len(text) >= textLimit { // the last line is cut off
+		text = text[:strings.LastIndexByte(text, '\n')+1]
+	}
+	for line := range strings.Lines(text) {
+		missing := strings.Contains(line, "does not exist")
+		vanished := missing && s.below && strings.Contains(line, "'"+s.roots[0]+"/")
+		if !vanished && !(s.optional && (missing || strings.Contains(line, "not applicable to datasets of this type"))) {
 			return false
 		}
 	}
-	return true
+	return text != ""
 }
 
-// getTargets are the flags and names that select datasets for zfs get.
-type getTargets struct{ flags, names []string }
-
-// targets returns the arguments that select root and, with below, the filesystems under it. It uses
-// zfs get -r -t filesystem where supported. zfs-fuse would include every snapshot, so there the names
-// come from zfs list.
-func (h *Host) targets(ctx context.Context, root string, below bool) (getTargets, error) {
-	t := getTargets{names: []string{root}}
-	if h.build.getTypes {
-		t.flags = []string{"-t", "filesystem"}
-	}
-	switch {
-	case !below:
+// targets returns the arguments of zfs get that select a scope. It uses -r -t filesystem where supported. zfs-fuse
+// would include every snapshot, so there the names come from zfs list.
+func (h *Host) targets(ctx context.Context, s scope) (flags, names []string, err error) {
+	switch err := h.allow(ctx, "get", s.roots...); {
+	case err != nil || !s.below && !h.build.getTypes:
+		return nil, s.roots, err
+	case !s.below:
+		return []string{"-t", "filesystem"}, s.roots, nil
 	case h.build.getTypes:
-		t.flags = append(t.flags, "-r")
-	default:
-		out, err := h.run(ctx, "list", root, "list", "-H", "-r", "-t", "filesystem", "-o", "name", root)
-		if err != nil {
-			return t, err
-		}
-		t.names = datasetNames(string(out))
+		return []string{"-t", "filesystem", "-r"}, s.roots, nil
 	}
-	return t, nil
+	out, err := h.runListing(ctx, "list", s, append([]string{"-H", "-r", "-t", "filesystem", "-o", "name"}, s.roots...)...)
+	return nil, datasetNames(out), err
 }
 
 // datasetNames returns the valid dataset names in a listing. It omits the temporary clones of running

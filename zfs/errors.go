@@ -64,3 +64,11 @@ func (e *Error) Error() string {
 
 // Unwrap returns the error's class.
 func (e *Error) Unwrap() error { return e.Class }
+
+// Ignore returns nil if err is of the given class, and err otherwise. It makes operations idempotent.
+func Ignore(err, class error) error {
+	if errors.Is(err, class) {
+		return nil
+	}
+	return err
+}

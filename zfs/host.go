@@ -183,16 +183,18 @@ func findTool(path, name string) (string, error) {
 	return "", &Error{Op: "open", Object: name, Class: ErrToolMissing, Text: errors.Join(errs...).Error(), Next: nextToolMissing}
 }
 
-// allow checks that a dataset name is valid and belongs to a configured pool, and that ZFS is
+// allow checks that the names of datasets are valid and belong to a configured pool, and that ZFS is
 // available.
-func (h *Host) allow(ctx context.Context, op, dataset string) error {
-	if err := ValidateDataset(dataset); err != nil {
-		return &Error{Op: op, Object: dataset, Class: ErrInvalid, Text: err.Error()}
-	}
-	if !slices.Contains(h.pools, poolOf(dataset)) {
-		return &Error{
-			Op: op, Object: dataset, Class: ErrNotExist, Text: fmt.Sprintf("pool %s is not among %v", poolOf(dataset), h.pools),
-			Next: "add the pool to the agent's configuration",
+func (h *Host) allow(ctx context.Context, op string, datasets ...string) error {
+	for _, dataset := range datasets {
+		if err := ValidateDataset(dataset); err != nil {
+			return &Error{Op: op, Object: dataset, Class: ErrInvalid, Text: err.Error()}
+		}
+		if !slices.Contains(h.pools, poolOf(dataset)) {
+			return &Error{
+				Op: op, Object: dataset, Class: ErrNotExist, Text: fmt.Sprintf("pool %s is not among %v", poolOf(dataset), h.pools),
+				Next: "add the pool to the agent's configuration",
+			}
 		}
 	}
 	return h.ready(ctx)

@@ -116,9 +116,18 @@ type Properties map[string]Property
 
 // AllProperties returns the properties of root, and with below those of all file systems below
 // it, by dataset. It takes one process, two on zfs-fuse.
-func (h *Host) AllProperties(ctx context.Context, root string, below bool) (_ map[string]Properties, err error) {
+func (h *Host) AllProperties(ctx context.Context, root string, below bool) (map[string]Properties, error) {
+	return h.allProperties(ctx, scope{roots: []string{root}, below: below})
+}
+
+// PropertiesOf is AllProperties for several roots of one pool, and all below them. It leaves out those that are missing.
+func (h *Host) PropertiesOf(ctx context.Context, roots []string) (map[string]Properties, error) {
+	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true})
+}
+
+func (h *Host) allProperties(ctx context.Context, s scope) (_ map[string]Properties, err error) {
 	defer h.cfg.Meter.Time(&ctx, "properties", &err)()
-	records, err := h.records(ctx, root, below, []string{"all"})
+	records, err := h.records(ctx, s, []string{"all"})
 	if err != nil {
 		return nil, err
 	}
@@ -130,4 +139,16 @@ func (h *Host) AllProperties(ctx context.Context, root string, below bool) (_ ma
 		all[r.name][r.property] = Property{r.value, r.source}
 	}
 	return all, nil
+}
+
+// Exports returns those of sharenfs and sharesmb by which ZFS itself exports the dataset. inherited reports that none
+// of them is set on the dataset itself.
+func (p Properties) Exports() (names []string, inherited bool) {
+	inherited = true
+	for _, name := range []string{PropShareNFS, PropShareSMB} {
+		if v := p[name]; v.Value != "" && v.Value != "off" && v.Value != "-" {
+			names, inherited = append(names, name), inherited && v.Source == SourceInherited
+		}
+	}
+	return names, inherited
 }

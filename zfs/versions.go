@@ -3,6 +3,7 @@ package zfs
 import (
 	"context"
 	"errors"
+	"slices"
 	"sort"
 )
 
@@ -27,7 +28,16 @@ func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]V
 	if err := h.allow(ctx, "list", root); err != nil {
 		return nil, err
 	}
-	return h.listVersions(ctx, nil, root)
+	return h.listVersions(ctx, nil, scope{roots: []string{root}})
+}
+
+// VersionsOf is VersionsBelow for several roots of one pool. It leaves out those that are missing.
+func (h *Host) VersionsOf(ctx context.Context, roots []string) (_ map[string][]Version, err error) {
+	defer h.cfg.Meter.Time(&ctx, "versions_below", &err)()
+	if err := h.allow(ctx, "list", roots...); err != nil {
+		return nil, err
+	}
+	return h.listVersions(ctx, nil, scope{roots: roots, optional: true})
 }
 
 // Named returns the snapshots with the given full names, in the same order, with the zero Version for
@@ -61,7 +71,7 @@ func (h *Host) Named(ctx context.Context, names ...string) (_ []Version, err err
 // case readNamed bisects the list.
 func (h *Host) readNamed(ctx context.Context, names []string) ([]Version, []error) {
 	found, errs := make([]Version, len(names)), make([]error, len(names))
-	list, err := h.readVersions(ctx, nil, names)
+	list, err := h.readVersions(ctx, nil, scope{roots: names})
 	switch {
 	case err == nil:
 		at := make(map[string]Version, len(list))
@@ -88,7 +98,7 @@ func (h *Host) readNamed(ctx context.Context, names []string) ([]Version, []erro
 // because one is missing, it lists each separately.
 func (h *Host) listTogether(ctx context.Context, datasets []string) ([][]Version, []error) {
 	lists, errs := make([][]Version, len(datasets)), make([]error, len(datasets))
-	all, err := h.listVersions(ctx, []string{"-d", "1"}, datasets...)
+	all, err := h.listVersions(ctx, []string{"-d", "1"}, scope{roots: datasets})
 	for i, ds := range datasets {
 		switch {
 		case err == nil:
@@ -96,17 +106,17 @@ func (h *Host) listTogether(ctx context.Context, datasets []string) ([][]Version
 		case len(datasets) == 1:
 			errs[i] = err
 		default:
-			one, err := h.listVersions(ctx, []string{"-d", "1"}, ds)
+			one, err := h.listVersions(ctx, []string{"-d", "1"}, scope{roots: []string{ds}})
 			lists[i], errs[i] = one[ds], err
 		}
 	}
 	return lists, errs
 }
 
-// listVersions returns the versions of roots and their descendants, limited by the options in depth.
+// listVersions returns the versions of the roots and their descendants, limited by the options in depth.
 // They are grouped by filesystem and ordered by createtxg.
-func (h *Host) listVersions(ctx context.Context, depth []string, roots ...string) (map[string][]Version, error) {
-	list, err := h.readVersions(ctx, append([]string{"-r"}, depth...), roots)
+func (h *Host) listVersions(ctx context.Context, depth []string, s scope) (map[string][]Version, error) {
+	list, err := h.readVersions(ctx, append([]string{"-r"}, depth...), s)
 	if err != nil {
 		return nil, err
 	}
@@ -123,33 +133,26 @@ func (h *Host) listVersions(ctx context.Context, depth []string, roots ...string
 	return all, nil
 }
 
-// readVersions lists the versions under roots. depth holds -r and related options, or is empty if
-// roots are snapshot names.
-func (h *Host) readVersions(ctx context.Context, depth, roots []string) (list []Version, err error) {
+// readVersions lists the versions under the roots. depth holds -r and related options, or is empty if
+// the roots are snapshot names.
+func (h *Host) readVersions(ctx context.Context, depth []string, s scope) (list []Version, err error) {
+	const columns = "guid,createtxg,creation,userrefs," + PropOwner
+	verb, options := "get", []string{"-o", "name,property,value,source", columns}
 	if h.build.listExact {
-		args := append([]string{"list", "-Hp"}, depth...)
-		args = append(args, "-t", "snapshot,bookmark", "-o", "name,guid,createtxg,creation,userrefs,"+PropOwner)
-		out, err := h.run(ctx, "list", roots[0], append(args, roots...)...)
-		if err != nil {
-			return nil, err
-		}
-		if list, err = parseVersions(string(out)); err != nil {
-			return nil, parseError("list", roots[0], err)
-		}
-		return list, nil
+		verb, options = "list", []string{"-t", "snapshot,bookmark", "-o", "name," + columns}
 	}
-	args := append([]string{"get", "-Hp"}, depth...)
-	args = append(args, "-o", "name,property,value,source", "guid,createtxg,creation,userrefs,"+PropOwner)
-	out, err := h.run(ctx, "get", roots[0], append(args, roots...)...)
+	out, err := h.runListing(ctx, verb, s, slices.Concat([]string{"-Hp"}, depth, options, s.roots)...)
 	if err != nil {
 		return nil, err
 	}
-	records, err := parseRecords(string(out))
-	if err == nil {
+	var records []record
+	if h.build.listExact {
+		list, err = parseVersions(out)
+	} else if records, err = parseRecords(out); err == nil {
 		list, err = versionsOf(records)
 	}
 	if err != nil {
-		return nil, parseError("get", roots[0], err)
+		return nil, parseError(verb, s.roots[0], err)
 	}
 	return list, nil
 }

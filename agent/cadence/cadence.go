@@ -12,24 +12,22 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/stream"
 	"tarn/zfs"
 )
 
 // Engine is the part of the storage engine that a Cadence uses.
 type Engine interface {
-	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
-	VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error)
 	Named(ctx context.Context, names ...string) ([]zfs.Version, error)
 	Snapshot(ctx context.Context, names ...string) error
 }
 
 // Config configures a Cadence. All fields except Sync and CheapCalls are required.
 type Config struct {
-	Engine Engine
-	// Root is the dataset above all replicas of the pool: pool/base.
-	Root string
+	Engine    Engine
+	Inventory *inventory.Pool
 	// Sync makes later listings account for all data written before the call. It is nil if the
 	// engine's listings always do.
 	Sync func(ctx context.Context) error
@@ -144,16 +142,16 @@ type entry struct {
 
 const (
 	defaultEvery = 15 * time.Second
-	// relist is the maximum age of the cached list of a dataset's snapshots. Changes by other tools
-	// are noticed at the next listing, or when a stream needs an affected snapshot.
+	// All snapshots are listed again at the multiples of relist. Changes by other tools are noticed
+	// then, or when a stream needs an affected snapshot.
 	relist = 5 * time.Minute
 )
 
 // New returns a cadence that tracks nothing. It starts nothing. The error is zfs.ErrInvalid
 // if a required field is missing.
 func New(cfg Config) (*Cadence, error) {
-	if cfg.Engine == nil || cfg.Root == "" || cfg.Board == nil || cfg.Logger == nil {
-		return nil, fmt.Errorf("cadence needs engine, root, board and logger: %w", zfs.ErrInvalid)
+	if cfg.Engine == nil || cfg.Inventory == nil || cfg.Board == nil || cfg.Logger == nil {
+		return nil, fmt.Errorf("cadence needs engine, inventory, board and logger: %w", zfs.ErrInvalid)
 	}
 	return &Cadence{cfg: cfg, wake: make(chan struct{}, 1), all: map[string]*entry{}, quiet: true}, nil
 }
@@ -269,7 +267,7 @@ func (c *Cadence) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 		if err := errors.Join(c.tick(ctx), c.watch(ctx)); err != nil && ctx.Err() == nil {
-			c.cfg.Logger.Warn("snapshot round failed", "root", c.cfg.Root, "err", err)
+			c.cfg.Logger.Warn("snapshot round failed", "pool", c.cfg.Inventory.Name(), "err", err)
 		}
 		timer.Reset(c.untilNext(time.Now()))
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
 	"tarn/zfs"
@@ -21,7 +22,7 @@ const testPool, testRoot = "tank", "tank/tarn"
 func rig(t *testing.T, n int, body func(c *Cadence, fs *memzfs.Host, names []string)) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memzfs.New(1, testPool)
-		c, err := New(Config{Engine: fs, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
+		c, err := New(Config{Engine: fs, Inventory: inventory.New(fs, testRoot), Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -179,7 +180,7 @@ func TestWrittenBytesShowBetweenSnapshots(t *testing.T) {
 
 func writtenBytesShow(t *testing.T, cheap bool) {
 	e := &lateEngine{}
-	c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync, CheapCalls: cheap})
+	c, err := New(Config{Engine: e, Inventory: inventory.New(e, testRoot), Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync, CheapCalls: cheap})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +209,7 @@ func writtenBytesShow(t *testing.T, cheap bool) {
 // TestShorterIntervalAsksAgainWhetherIdle: a promotion goes by that answer.
 func TestShorterIntervalAsksAgainWhetherIdle(t *testing.T) {
 	e, told := &lateEngine{}, 0
-	c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync})
+	c, err := New(Config{Engine: e, Inventory: inventory.New(e, testRoot), Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/stream"
 	"tarn/zfs"
 )
@@ -85,7 +86,7 @@ func (l *lateEngine) Snapshot(_ context.Context, names ...string) error {
 // taken for the present, and a share that nobody writes to costs no snapshot.
 func TestUnchangedIsSaidOfWhatWasAsked(t *testing.T) {
 	e := &lateEngine{}
-	c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync})
+	c, err := New(Config{Engine: e, Inventory: inventory.New(e, testRoot), Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,4 +117,8 @@ func TestUnchangedIsSaidOfWhatWasAsked(t *testing.T) {
 	e.write() // after the last transaction group
 	tick("seems unchanged", 5, 4, false)
 	tick("and was not", 6, 5, true)
+}
+
+func (l *lateEngine) AllProperties(context.Context, string, bool) (map[string]zfs.Properties, error) {
+	return nil, zfs.ErrUnsupported
 }

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
 	"tarn/zfs"
@@ -17,7 +18,7 @@ import (
 func TestListsOnlyWhereThatDecides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &lateEngine{}
-		c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
+		c, err := New(Config{Engine: e, Inventory: inventory.New(e, testRoot), Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +71,7 @@ func TestListsOnlyWhereThatDecides(t *testing.T) {
 func TestIdleCostsNoList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &lateEngine{}
-		c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
+		c, err := New(Config{Engine: e, Inventory: inventory.New(e, testRoot), Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +117,7 @@ func TestIdleCostsNoList(t *testing.T) {
 // TestReadsBackWhatIsThere: a snapshot that is gone before it was read back is no head.
 func TestReadsBackWhatIsThere(t *testing.T) {
 	e := &lateEngine{}
-	c, err := New(Config{Engine: &forgetful{e}, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
+	c, err := New(Config{Engine: &forgetful{e}, Inventory: inventory.New(&forgetful{e}, testRoot), Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,16 +10,12 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
-// listTogether is the number of datasets from which one listing of the pool is cheaper than one
-// listing per dataset.
-const listTogether = 8
-
-// listShare raises that threshold in large pools: separate listings are cheaper for up to 1/listShare
-// of the replicas.
+// listShare says when separate listings are cheaper than one of the pool: for up to 1/listShare of the replicas.
 const listShare = 20
 
 // tick runs one round: it inspects the datasets that are due, snapshots the changed ones in one call,
@@ -43,7 +39,7 @@ func (c *Cadence) round(ctx context.Context) error {
 	}
 	// List the datasets before their snapshots. If another tool takes a snapshot in between, it
 	// becomes the head, and the live data equaled it at a time after begun, never before.
-	there, err := c.datasets(ctx, due, begun)
+	there, err := c.datasets(ctx, due)
 	if err != nil {
 		return err
 	}
@@ -83,56 +79,36 @@ func (c *Cadence) resyncing(due []*entry) bool {
 	return slices.ContainsFunc(due, func(e *entry) bool { return !maps.Equal(e.serving, e.seen.Resynced) })
 }
 
-// datasets returns the datasets of the due entries by name. It lists the whole pool if that is
-// cheaper.
-func (c *Cadence) datasets(ctx context.Context, due []*entry, begun time.Time) (map[string]*zfs.Dataset, error) {
-	if c.cheaperSingly(due) {
-		return c.listEach(ctx, due)
+// datasets returns a fresh view with the datasets of the entries.
+func (c *Cadence) datasets(ctx context.Context, entries []*entry) (there *inventory.View, err error) {
+	if c.cheaperSingly(entries) {
+		there, err = c.cfg.Inventory.Only(ctx, namesOf(entries)...)
+	} else {
+		there, err = c.cfg.Inventory.Datasets(ctx, inventory.Fresh, namesOf(entries)...)
 	}
-	list, err := c.cfg.Engine.Datasets(ctx, c.cfg.Root)
 	if err != nil {
 		return nil, fmt.Errorf("list datasets: %w", err)
 	}
-	there := byName(list)
-	c.recordWritten(there, begun)
 	return there, nil
 }
 
-// cheaperSingly reports whether listing the entries one by one costs less than listing the whole pool.
+// cheaperSingly reports whether listing only the entries costs less than listing all replicas of the pool.
 func (c *Cadence) cheaperSingly(entries []*entry) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.cfg.CheapCalls || len(entries) < max(listTogether, len(c.all)/listShare)
+	return c.cfg.CheapCalls || len(entries) <= len(c.all)/listShare
 }
 
-func (c *Cadence) listEach(ctx context.Context, due []*entry) (map[string]*zfs.Dataset, error) {
-	there := make(map[string]*zfs.Dataset, len(due))
-	for _, e := range due {
-		list, err := c.cfg.Engine.Datasets(ctx, e.Dataset) // includes any child datasets
-		if errors.Is(err, zfs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return nil, fmt.Errorf("look at dataset: %w", err)
-		}
-		for i := range list {
-			there[list[i].Name] = &list[i]
-		}
+func namesOf(entries []*entry) (names []string) {
+	for _, e := range entries {
+		names = append(names, e.Dataset)
 	}
-	return there, nil
-}
-
-func byName(list []zfs.Dataset) map[string]*zfs.Dataset {
-	there := make(map[string]*zfs.Dataset, len(list))
-	for i := range list {
-		there[list[i].Name] = &list[i]
-	}
-	return there
+	return names
 }
 
 // needListing returns the entries whose snapshots must be listed again before the round decides: a
 // wanted snapshot is not in the catalog, the cached list is too old, or the head may have changed.
-func (c *Cadence) needListing(due []*entry, there map[string]*zfs.Dataset, now time.Time) []*entry {
+func (c *Cadence) needListing(due []*entry, there *inventory.View, now time.Time) []*entry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	versions := 0
@@ -140,10 +116,10 @@ func (c *Cadence) needListing(due []*entry, there map[string]*zfs.Dataset, now t
 		versions += len(e.Catalog.Versions())
 	}
 	return slices.DeleteFunc(slices.Clone(due), func(e *entry) bool {
-		d := there[e.Dataset]
+		d := there.Replica(e.Replica, e.Dataset)
 		_, wanted := e.missing()
 		switch {
-		case d == nil || wanted || now.Sub(e.listedAt) >= relist:
+		case d == nil || wanted || !e.listedAt.Truncate(relist).Equal(now.Truncate(relist)):
 			return false
 		case !e.changed.IsZero() && e.changed.Equal(d.SnapshotsChanged):
 			return true
@@ -165,12 +141,12 @@ const changeResolution = 2 * time.Second
 
 // recordChangeTimes stores, for the entries that were just listed, the SnapshotsChanged that their
 // datasets had at begun. While that value stays the same, no new listing is needed.
-func (c *Cadence) recordChangeTimes(listed []*entry, there map[string]*zfs.Dataset, begun time.Time) {
+func (c *Cadence) recordChangeTimes(listed []*entry, there *inventory.View, begun time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range listed {
 		e.changed = time.Time{}
-		if d := there[e.Dataset]; d != nil && begun.Sub(d.SnapshotsChanged) >= changeResolution {
+		if d := there.Replica(e.Replica, e.Dataset); d != nil && begun.Sub(d.SnapshotsChanged) >= changeResolution {
 			e.changed = d.SnapshotsChanged
 		}
 	}
@@ -178,9 +154,9 @@ func (c *Cadence) recordChangeTimes(listed []*entry, there map[string]*zfs.Datas
 
 // present returns the entries whose datasets are there. The others have no versions, although another
 // dataset may have their name.
-func (c *Cadence) present(entries []*entry, there map[string]*zfs.Dataset) (found []*entry) {
+func (c *Cadence) present(entries []*entry, there *inventory.View) (found []*entry) {
 	for _, e := range entries {
-		if there[e.Dataset] == nil {
+		if there.Replica(e.Replica, e.Dataset) == nil {
 			c.recordVersions(e, catalog.Now(), nil)
 		} else {
 			found = append(found, e)
@@ -191,8 +167,7 @@ func (c *Cadence) present(entries []*entry, there map[string]*zfs.Dataset) (foun
 
 // list lists the versions of the entries, and updates their catalogs and heads.
 func (c *Cadence) list(ctx context.Context, entries []*entry) error {
-	asked := catalog.Now()
-	if c.cheaperSingly(entries) {
+	if asked := catalog.Now(); len(entries) == 1 || c.cheaperSingly(entries) {
 		for _, e := range entries {
 			v, err := c.cfg.Engine.Versions(ctx, e.Dataset)
 			if err != nil && !errors.Is(err, zfs.ErrNotExist) {
@@ -202,12 +177,12 @@ func (c *Cadence) list(ctx context.Context, entries []*entry) error {
 		}
 		return nil
 	}
-	all, err := c.cfg.Engine.VersionsBelow(ctx, c.cfg.Root)
+	all, err := c.cfg.Inventory.Versions(ctx, inventory.Fresh, namesOf(entries)...)
 	if err != nil {
 		return fmt.Errorf("list snapshots of pool: %w", err)
 	}
 	for _, e := range entries {
-		c.recordVersions(e, asked, all[e.Dataset])
+		c.recordVersions(e, all.Asked, all.Of[e.Dataset])
 	}
 	return nil
 }
@@ -232,14 +207,13 @@ func (c *Cadence) recordVersions(e *entry, asked catalog.Moment, versions zfs.Hi
 // selectSnapshots updates the due entries from the listing of datasets, and returns the snapshots to
 // take. If the listing is not exact, a dataset that seems unchanged may have had a recent write, so
 // its AsOf does not advance.
-func (c *Cadence) selectSnapshots(due []*entry, there map[string]*zfs.Dataset, begun time.Time, exact bool) []pending {
+func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun time.Time, exact bool) []pending {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var batch []pending
 	c.quiet = false
-	below := naming.Children(there)
 	for _, e := range due {
-		d := there[e.Dataset]
+		d := there.Replica(e.Replica, e.Dataset)
 		if d == nil || e.InPlace && e.seen.Mounted && !d.Mounted { // it is, or may be about to be, renamed or destroyed outside tarn
 			e.seen.Mounted, e.seen.Listed = false, begun
 			defer e.Notify()
@@ -250,8 +224,8 @@ func (c *Cadence) selectSnapshots(due []*entry, there map[string]*zfs.Dataset, b
 		}
 		e.seen.Dirty, e.seen.Used, e.seen.Mounted, e.seen.Listed = d.Written, d.Used, d.Mounted, begun
 		e.seen.SnapshotsUsed = d.SnapshotsUsed
-		if e.seen.Below != below[e.Dataset] {
-			e.seen.Below = below[e.Dataset]
+		if e.seen.Below != there.Child(e.Dataset) {
+			e.seen.Below = there.Child(e.Dataset)
 			defer e.Notify()
 		}
 		clean := d.Written == 0 && e.seen.Head.GUID != 0

@@ -2,13 +2,11 @@ package cadence
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
-	"tarn/agent/naming"
-	"tarn/zfs"
+	"tarn/agent/inventory"
 )
 
 // pollEvery is the interval at which the bytes written to a share with secondaries are measured. Data
@@ -26,23 +24,12 @@ func (c *Cadence) watch(ctx context.Context) error {
 	if c.untilPoll(begun) > 0 {
 		return nil
 	}
-	there, err := c.watchedDatasets(ctx)
-	if err != nil {
-		there, err = nil, fmt.Errorf("count bytes written: %w", err)
-	}
-	c.recordWritten(there, begun)
-	return err
-}
-
-func (c *Cadence) watchedDatasets(ctx context.Context) (map[string]*zfs.Dataset, error) {
-	if !c.cfg.CheapCalls {
-		list, err := c.cfg.Engine.Datasets(ctx, c.cfg.Root)
-		return byName(list), err
-	}
 	c.mu.Lock()
 	watched := slices.DeleteFunc(slices.Collect(maps.Values(c.all)), func(e *entry) bool { return !e.watched() })
 	c.mu.Unlock()
-	return c.listEach(ctx, watched)
+	there, err := c.datasets(ctx, watched)
+	c.recordWritten(there, begun)
+	return err
 }
 
 // untilPoll returns the time until the next poll, or an hour if no replica needs polling.
@@ -59,18 +46,17 @@ func (c *Cadence) untilPoll(now time.Time) time.Duration {
 
 // recordWritten updates the entries from a listing of datasets that started at begun, and schedules
 // the next poll.
-func (c *Cadence) recordWritten(there map[string]*zfs.Dataset, begun time.Time) {
+func (c *Cadence) recordWritten(there *inventory.View, begun time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	below := naming.Children(there)
 	now := time.Now()
 	c.restUntil = now.Add(max(pollEvery, pollShare*now.Sub(begun)))
 	for _, e := range c.all {
-		if there[e.Dataset] != nil && e.seen.Below != below[e.Dataset] {
-			e.seen.Below = below[e.Dataset]
+		if there.Replica(e.Replica, e.Dataset) != nil && e.seen.Below != there.Child(e.Dataset) {
+			e.seen.Below = there.Child(e.Dataset)
 			defer e.Notify()
 		}
-		if d := there[e.Dataset]; d != nil && e.watched() {
+		if d := there.Replica(e.Replica, e.Dataset); d != nil && e.watched() {
 			e.seen.Dirty, e.seen.Used, e.seen.SnapshotsUsed, e.seen.Idle = d.Written, d.Used, d.SnapshotsUsed, d.Written == 0
 		}
 	}

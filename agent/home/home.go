@@ -58,6 +58,12 @@ type Engine interface {
 	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
 	Mount(ctx context.Context, name string) error
 	Unmount(ctx context.Context, name string, force bool) error
+	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
+	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
+	Holds(ctx context.Context, snapshot string) ([]zfs.Hold, error)
+	Release(ctx context.Context, tag string, snapshots ...string) error
+	DestroyBookmark(ctx context.Context, bookmark string) error
+	AbortReceive(ctx context.Context, dataset string) error
 }
 
 // Places grants replicas in place their names and paths; see place.Store.

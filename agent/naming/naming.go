@@ -6,7 +6,6 @@ package naming
 
 import (
 	"fmt"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,17 +128,6 @@ func CursorOwner(v zfs.Version) string {
 		return ""
 	}
 	return replica
-}
-
-// Children maps each parent of the datasets in there to its first child by name.
-func Children[D any](there map[string]D) map[string]string {
-	children := map[string]string{}
-	for name := range there {
-		if first, ok := children[path.Dir(name)]; !ok || name < first {
-			children[path.Dir(name)] = name
-		}
-	}
-	return children
 }
 
 // OthersAmong reports whether a listing has snapshots of another dataset than the replica's, because a rename gave

@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -43,7 +43,7 @@ func (c Copy) Pool() string {
 }
 
 // Group returns the id of the group that the copy's share belongs to, or "".
-func (c Copy) Group() string { return cmp.Or(c.Label.GetGroupId(), replicate.TreeOf(c.Dataset)) }
+func (c Copy) Group() string { return cmp.Or(c.Label.GetGroupId(), inventory.TreeOf(c.Dataset)) }
 
 // StateAt returns the newest state at or before a time, or the zero value.
 func (c Copy) StateAt(at time.Time) (state zfs.Version) {
@@ -80,9 +80,9 @@ func (l Local) Copies(ctx context.Context) (all []Copy, away []string, err error
 }
 
 func (l Local) describe(d zfs.Dataset, versions zfs.History) Copy {
-	share, replica := replicate.Owner(d)
+	share, replica := inventory.Owner(d)
 	e := cmp.Or(l.Replicas[replica], &Entry{})
-	c := Copy{Dataset: d, ShareID: share, ShareName: cmp.Or(e.ShareName, share), Divergent: replicate.CopyOf(d) != nil, States: versions.Snapshots(), Label: e.label(), Left: e.Left, entry: e}
+	c := Copy{Dataset: d, ShareID: share, ShareName: cmp.Or(e.ShareName, share), Divergent: inventory.CopyOf(d) != nil, States: versions.Snapshots(), Label: e.label(), Left: e.Left, entry: e}
 	if _, below, _ := strings.Cut(cmp.Or(d.Local(naming.MarkFormer), d.Name), "/"); e.ShareName == "" && d.Local(naming.MarkPlace) != "" {
 		c.ShareName = below
 	}
@@ -110,7 +110,7 @@ func withMoments(all []Copy) []Copy {
 
 // Message returns the copy as the cluster is told of it. hold is the hold time.
 func (c Copy) Message(hold time.Duration) *tarnv1.StoredCopy {
-	marks := replicate.UnknownOf(c.Dataset)
+	marks := inventory.UnknownOf(c.Dataset)
 	m := &tarnv1.StoredCopy{
 		Dataset: c.Name, Guid: uint64(c.GUID), ShareId: c.ShareID, ReplicaId: marks.GetReplicaId(), Epoch: marks.GetEpoch(), Encrypted: c.Encrypted,
 		Divergent: c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: c.Used, States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),

@@ -8,8 +8,8 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/replicate"
 	"tarn/zfs"
 )
 
@@ -20,8 +20,8 @@ import (
 func (l Local) Seeds(ctx context.Context, pool, root string) ([]zfs.Dataset, error) {
 	list, err := l.Engine.Datasets(ctx, pool)
 	list = slices.DeleteFunc(list, func(d zfs.Dataset) bool {
-		share, replica := replicate.Owner(d)
-		return share == "" || !replicate.IsSecondary(d) || d.Local(naming.MarkPlace) == "" && l.Replicas[replica] != nil || d.Local(naming.MarkFormer) != "" ||
+		share, replica := inventory.Owner(d)
+		return share == "" || !inventory.IsSecondary(d) || d.Local(naming.MarkPlace) == "" && l.Replicas[replica] != nil || d.Local(naming.MarkFormer) != "" ||
 			d.Name == root+"/"+seedID(d)
 	})
 	slices.Reverse(list)

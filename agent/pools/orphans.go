@@ -16,15 +16,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
+	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
-
-// markReplica is the user property that makes a dataset one of tarn's replicas,
-// when it is set locally.
-const markReplica = "tarn:replica"
 
 // Replicas describes the replicas that are assigned to the host. It names each as POOL/BASE/ID, also if it
 // is in place.
@@ -40,9 +38,9 @@ type Replicas interface {
 type Orphans struct {
 	Storage  replicate.Engine
 	Exports  replicate.Exporter
-	Targets  replicate.Targets // optional
-	Places   home.Places       // optional
-	Roots    map[string]string // the base dataset of each pool
+	Targets  replicate.Targets          // optional
+	Places   home.Places                // optional
+	Pools    map[string]*inventory.Pool // by name
 	Replicas Replicas
 	Wake     <-chan struct{}                    // triggers a sweep
 	Told     func()                             // called after each sweep of Run, to trigger a report
@@ -130,23 +128,19 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 	var copies []*tarnv1.DivergentCopy
 	var unknown []*tarnv1.UnknownReplica
 	swept, under := true, o.Replicas.Revision()
-	for pool, root := range o.Roots {
-		list, err := o.list(ctx, pool)
-		if errors.Is(err, zfs.ErrNotExist) {
-			swept = false
-			continue
-		}
-		if err != nil {
+	for pool, p := range o.Pools {
+		seen, err := p.Whole(ctx)
+		if err != nil || seen.Named(p.Base) == nil {
 			swept, problems = false, append(problems, err)
 			continue
 		}
-		taken := o.Replicas.Datasets()
+		list, root, taken := seen.All, p.Base, o.Replicas.Datasets()
 		copies = append(copies, unassignedCopies(list, root, taken)...)
 		found[pool] = 0
 		for _, d := range list {
 			if id := replicaOf(d, root); id != "" && !taken[path.Join(root, id)] {
 				found[pool]++
-				unknown = append(unknown, replicate.UnknownOf(d))
+				unknown = append(unknown, inventory.UnknownOf(d))
 				if o.Replicas.Tended(path.Join(root, id)) { // assigned since the listing and perhaps exported, or its worker is still stopping
 					continue
 				}
@@ -172,33 +166,24 @@ func (o *Orphans) closeEndpoints(ctx context.Context) error {
 		return nil
 	}
 	replicas, err := o.Endpoints(ctx)
-	roots := slices.Collect(maps.Values(o.Roots))
+	pools := slices.Collect(maps.Values(o.Pools))
 	for mountpoint, id := range replicas {
-		if !slices.ContainsFunc(roots, func(root string) bool { return o.Replicas.Tended(path.Join(root, id)) }) {
+		if !slices.ContainsFunc(pools, func(p *inventory.Pool) bool { return o.Replicas.Tended(path.Join(p.Base, id)) }) {
 			err = errors.Join(err, o.Exports.Remove(ctx, mountpoint))
 		}
 	}
 	return err
 }
 
-// list returns the datasets of a pool. The error is zfs.ErrNotExist if the pool has no base.
-func (o *Orphans) list(ctx context.Context, pool string) ([]zfs.Dataset, error) {
-	all, err := o.Storage.Datasets(ctx, pool)
-	if err == nil && !slices.ContainsFunc(all, func(d zfs.Dataset) bool { return d.Name == o.Roots[pool] }) {
-		return nil, zfs.ErrNotExist
-	}
-	return all, err
-}
-
 // replicaOf returns the id of the replica whose main dataset d is. It returns "" for a staging dataset, a
 // divergent copy or a foreign dataset. Only a local mark counts: a received or inherited one belongs
 // to another dataset.
 func replicaOf(d zfs.Dataset, root string) string {
-	mark := d.User[markReplica]
+	mark := d.User[naming.MarkReplica]
 	if mark.Source == zfs.SourceLocal && d.Name == root+"/"+mark.Value && path.Dir(d.Name) == root && !strings.HasPrefix(mark.Value, ".") {
 		return mark.Value
 	}
-	return replicate.PlacedBy(d, root)
+	return inventory.PlacedBy(d, root)
 }
 
 func (o *Orphans) hide(ctx context.Context, d zfs.Dataset) error {
@@ -221,11 +206,11 @@ func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset, unexport func(con
 	if !d.Mounted {
 		return nil
 	}
-	if err := o.stopUnits(ctx, d.User[markReplica].Value); err != nil {
+	if err := o.stopUnits(ctx, d.User[naming.MarkReplica].Value); err != nil {
 		return err
 	}
-	if tree := replicate.TreeOf(d); tree != "" && o.Places != nil {
-		_ = o.Places.Do(ctx, place.Clear, place.Place{Replica: d.User[markReplica].Value, Tree: tree}) // the unmount fails, too
+	if tree := inventory.TreeOf(d); tree != "" && o.Places != nil {
+		_ = o.Places.Do(ctx, place.Clear, place.Place{Replica: d.User[naming.MarkReplica].Value, Tree: tree}) // the unmount fails, too
 	}
 	return o.Storage.Unmount(ctx, d.Name, false)
 }
@@ -244,14 +229,14 @@ func (o *Orphans) stopUnits(ctx context.Context, replica string) (err error) {
 
 // writable returns the replica datasets of a pool that are mounted read-write without a lease.
 func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, error) {
-	list, err := o.list(ctx, pool)
-	if errors.Is(err, zfs.ErrNotExist) {
-		return nil, nil
+	seen, err := o.Pools[pool].Whole(ctx)
+	if err != nil || seen.Named(o.Pools[pool].Base) == nil {
+		return nil, err
 	}
-	return slices.DeleteFunc(list, func(d zfs.Dataset) bool {
-		id := replicaOf(d, o.Roots[pool])
+	return slices.DeleteFunc(slices.Clone(seen.All), func(d zfs.Dataset) bool {
+		id := replicaOf(d, o.Pools[pool].Base)
 		return id == "" || !d.Mounted || d.ReadOnly || o.Leased != nil && o.Leased(id, d.Name)
-	}), err
+	}), nil
 }
 
 // Quiesce suspends the exports of all writable replica datasets in the pools, assigned or not, and unmounts them,
@@ -261,7 +246,7 @@ func (o *Orphans) Quiesce(ctx context.Context, staying map[string]bool, pools ..
 	for _, pool := range pools {
 		open, err := o.writable(ctx, pool)
 		for i, d := range open {
-			open[i].Mounted = !staying[d.Local(markReplica)]
+			open[i].Mounted = !staying[d.Local(naming.MarkReplica)]
 		}
 		problems = append(problems, err, o.withdrawAll(ctx, open))
 	}
@@ -298,7 +283,7 @@ func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error
 func unassignedCopies(list []zfs.Dataset, root string, assigned map[string]bool) []*tarnv1.DivergentCopy {
 	var copies []*tarnv1.DivergentCopy
 	for _, d := range list {
-		if c := replicate.CopyOf(d); c != nil && strings.HasPrefix(d.Name, root+"/") && !assigned[path.Join(root, c.GetReplicaId())] {
+		if c := inventory.CopyOf(d); c != nil && strings.HasPrefix(d.Name, root+"/") && !assigned[path.Join(root, c.GetReplicaId())] {
 			copies = append(copies, c)
 		}
 	}

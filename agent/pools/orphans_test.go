@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tarn/agent/inventory"
+	"tarn/agent/naming"
 	"tarn/agent/replicate"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
@@ -42,14 +44,14 @@ func (l lateReplica) Revision() uint64 { return 1 }
 func TestSweepLeavesWhatIsAssignedMeanwhile(t *testing.T) {
 	fs := memzfs.New(1, "tank")
 	for _, id := range []string{"early", "late"} {
-		err := fs.Create(t.Context(), "tank/tarn/"+id, map[string]string{markReplica: id}, true)
+		err := fs.Create(t.Context(), "tank/tarn/"+id, map[string]string{naming.MarkReplica: id}, true)
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	exports := &removals{}
 	o := &Orphans{
-		Storage: fs, Exports: exports, Roots: map[string]string{"tank": "tank/tarn"}, Replicas: lateReplica{exports}, Log: slog.New(slog.DiscardHandler),
+		Storage: fs, Exports: exports, Pools: map[string]*inventory.Pool{"tank": inventory.New(fs, "tank/tarn")}, Replicas: lateReplica{exports}, Log: slog.New(slog.DiscardHandler),
 	}
 	if err := o.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
@@ -80,14 +82,14 @@ func TestQuiesceWithdrawsManyAtOnce(t *testing.T) {
 		fs := memzfs.New(1, "tank")
 		for i := range 500 {
 			id := fmt.Sprint("r", i)
-			if err := fs.Create(t.Context(), "tank/tarn/"+id, map[string]string{markReplica: id, zfs.PropCanMount: "noauto"}, true); err != nil {
+			if err := fs.Create(t.Context(), "tank/tarn/"+id, map[string]string{naming.MarkReplica: id, zfs.PropCanMount: "noauto"}, true); err != nil {
 				t.Fatal(err)
 			}
 			if err := fs.Mount(t.Context(), "tank/tarn/"+id); err != nil {
 				t.Fatal(err)
 			}
 		}
-		o := &Orphans{Storage: fs, Exports: slowRemovals{}, Roots: map[string]string{"tank": "tank/tarn"}}
+		o := &Orphans{Storage: fs, Exports: slowRemovals{}, Pools: map[string]*inventory.Pool{"tank": inventory.New(fs, "tank/tarn")}}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := o.Quiesce(ctx, nil, "tank"); !errors.Is(err, zfs.ErrBusy) || !strings.HasPrefix(err.Error(), "1 of 500 ") {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -50,17 +51,15 @@ type Shedder interface {
 // Measurer is the part of the storage engine from which Room reads space usage.
 type Measurer interface {
 	Dataset(ctx context.Context, name string) (zfs.Dataset, error)
-	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 }
 
 // Room keeps the snapshots of a pool's replicas from filling the pool or a quota. Either is short of space
 // when its free space is below both its reserve and the space that the snapshots use. The second condition
 // spares the snapshots where the files have taken the space.
 type Room struct {
-	Storage Measurer
-	// Root is the base dataset of the pool's replicas.
-	Root     string
-	Replicas func() []Shedder
+	Storage   Measurer
+	Inventory *inventory.Pool
+	Replicas  func() []Shedder
 	// Freeing returns the bytes of destroyed snapshots that the pool has yet to free. If nil, that is
 	// 0.
 	Freeing func(ctx context.Context) (int64, error)
@@ -95,7 +94,7 @@ func (r *Room) Run(ctx context.Context) error {
 		begun := time.Now()
 		urgent, err := r.makeRoom(ctx)
 		if err != nil && ctx.Err() == nil {
-			r.Log.Debug("free space is not known", "root", r.Root, "err", err) // Watch reports a pool that is gone
+			r.Log.Debug("free space is not known", "pool", r.Inventory.Name(), "err", err) // Watch reports a pool that is gone
 		}
 		if rest = roomSoon; !urgent {
 			rest = min(max(roomEvery, roomShare*time.Since(begun)), time.Minute)
@@ -179,11 +178,11 @@ func (r *Room) measure(ctx context.Context, replicas []Shedder) (map[string]spac
 	if err != nil || !tight && !slices.ContainsFunc(replicas, func(x Shedder) bool { _, quota := x.Limits(); return quota }) {
 		return nil, err
 	}
-	list, err := r.Storage.Datasets(ctx, r.Root)
+	seen, err := r.Inventory.Datasets(ctx, inventory.Fresh, datasetsOf(replicas)...)
 	if err != nil {
 		return nil, err
 	}
-	return belowReserve(pool, append(limited, list...), replicas), nil
+	return belowReserve(pool, append(limited, seen.All...), replicas), nil
 }
 
 // belowReserve is the result of measure for the datasets in list.
@@ -214,10 +213,9 @@ func belowReserve(pool space, list []zfs.Dataset, replicas []Shedder) map[string
 	return all
 }
 
-// measurePool reads the pool's top dataset, since replicas in place are not below Root.
+// measurePool reads the pool's top dataset, since replicas in place are not below the base.
 func (r *Room) measurePool(ctx context.Context) (s space, err error) {
-	name, _, _ := strings.Cut(r.Root, "/")
-	top, err := r.Storage.Dataset(ctx, name)
+	top, err := r.Storage.Dataset(ctx, r.Inventory.Name())
 	s.free, s.reserve = top.Available, max(leastReserve, (top.Used+top.Available)/reserveShare)
 	if err != nil || s.free >= s.reserve || r.Freeing == nil {
 		return s, err

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/zfs"
 )
@@ -14,6 +15,7 @@ const mib = 1 << 20
 // tightPool is a pool with one active replica, tank/users/ann. Each of its snapshots has 100 MiB and a rank;
 // beyond is one that stays. free is the free space of the dataset limited, which has a quota unless it is the pool.
 type tightPool struct {
+	inventory.Engine
 	limited    string
 	size, free int64
 	snapshots  []retention.Rank
@@ -43,14 +45,14 @@ func (p *tightPool) Dataset(_ context.Context, name string) (zfs.Dataset, error)
 	return d, nil
 }
 
-func (p *tightPool) Datasets(ctx context.Context, _ string) ([]zfs.Dataset, error) {
-	d, err := p.Dataset(ctx, ann)
+func (p *tightPool) Datasets(ctx context.Context, root string) ([]zfs.Dataset, error) {
+	d, err := p.Dataset(ctx, root)
 	return []zfs.Dataset{d}, err
 }
 
 // room returns a Room that has checked the pool twice.
 func (p *tightPool) room(t *testing.T) *Room {
-	room := &Room{Storage: p, Root: "tank/tarn", Replicas: func() []Shedder { return []Shedder{tightReplica{p}} }}
+	room := &Room{Storage: p, Inventory: inventory.New(p, "tank/tarn"), Replicas: func() []Shedder { return []Shedder{tightReplica{p}} }}
 	for range 2 {
 		if _, err := room.makeRoom(t.Context()); err != nil {
 			t.Fatal(err)

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"tarn/agent/inventory"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -75,7 +76,7 @@ const (
 type action struct {
 	kind kind
 	// marks are the marks that doMark sets.
-	marks marks
+	marks inventory.Marks
 	// readOnly makes doExport export read-only.
 	readOnly bool
 	// want is the snapshot that doPullStaging pulls for a share created from a snapshot.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
@@ -24,7 +25,7 @@ const comparePatience = 2 * time.Minute
 // adopted. It runs before the dataset is changed, because the user adopts a copy to avoid a full send.
 // The stream that the source starts is closed unread.
 func (w *Worker) compareFormer(ctx context.Context) error {
-	versions, err := w.cfg.Engine.Versions(ctx, w.s.f.former.ds.Name)
+	versions, err := w.cfg.Engine.Versions(ctx, w.s.f.former.Name)
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
 	}
@@ -59,12 +60,12 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 // recordFormer stores the dataset's name and properties in its marks, and then marks it with this share and
 // replica. It is the first change that an adoption makes.
 func (w *Worker) recordFormer(ctx context.Context) error {
-	d := w.s.f.former.ds
+	d := w.s.f.former.Dataset
 	before, err := home.ReadOriginal(ctx, w.cfg.Engine, d)
 	if err != nil {
 		return err
 	}
-	if WasFenced(d) {
+	if inventory.WasFenced(d) {
 		before.Mounted = true
 		delete(before.Props, zfs.PropReadOnly)
 	}
@@ -73,7 +74,7 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	}
 	if earlier, err := home.OriginalOf(d); err == nil && d.Local(naming.MarkWas) != "" && w.s.inPlace() {
 		before = earlier
-	} else if w.s.adoptsOrphan() && !w.s.inPlace() && before.Props[zfs.PropMountpoint] == "" {
+	} else if w.s.terms().IsOrphan(w.s.f.former) && !w.s.inPlace() && before.Props[zfs.PropMountpoint] == "" {
 		before.Path = "" // an orphan's default path is named after a replica that no longer exists
 	}
 	err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{naming.MarkFrom: d.Name, naming.MarkWas: before.String()})
@@ -103,11 +104,11 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 
 // adoptDataset completes an adoption. The dataset is unmounted, unless it is an active replica in place.
 func (w *Worker) adoptDataset(ctx context.Context) error {
-	d, role := w.s.f.former.ds, rolePrimary
+	d, role := w.s.f.former.Dataset, inventory.RolePrimary
 	if w.s.following() {
-		role = roleReplica
+		role = inventory.RoleReplica
 	}
-	if err := w.home().Adopt(ctx, d, w.newMarks(role).properties(), role == rolePrimary); err != nil {
+	if err := w.home().Adopt(ctx, d, w.newMarks(role).Properties(), role == inventory.RolePrimary); err != nil {
 		return err
 	}
 	w.s.released = w.s.formerFree
@@ -156,29 +157,27 @@ func (w *Worker) dropHoldsAndSnapshots(ctx context.Context) error {
 	for _, v := range w.s.f.versions {
 		staying[v.GUID] = staying[v.GUID] || w.s.inPlace() && naming.CursorOwner(v) != ""
 	}
-	err := w.untie(ctx, w.s.f.versions, func(v zfs.Version) bool { return staying[v.GUID] })
+	var err error
+	for _, v := range w.s.f.versions {
+		if staying[v.GUID] || v.Kind != zfs.KindSnapshot {
+			err = errors.Join(err, w.untie(ctx, v))
+		} else {
+			err = errors.Join(err, w.releaseAndPrune(ctx, v))
+		}
+	}
 	w.s.untied = err == nil
 	return err
 }
 
-// untie removes tarn's holds and bookmarks, and the replication snapshots that do not stay.
-func (w *Worker) untie(ctx context.Context, versions zfs.History, stays func(zfs.Version) bool) (err error) {
-	for _, v := range versions {
-		switch {
-		case naming.CursorOwner(v) != "":
-			err = errors.Join(err, ignore(w.cfg.Engine.DestroyBookmark(ctx, v.FullName()), zfs.ErrNotExist))
-		case v.Kind == zfs.KindSnapshot:
-			err = errors.Join(err, w.releaseAndPrune(ctx, v, stays(v)))
-		}
-	}
-	return err
+func (w *Worker) untie(ctx context.Context, v zfs.Version) error {
+	return home.Untie(ctx, w.cfg.Engine, v, w.cfg.ReplicaID, peerReplicas(w.s.a)...)
 }
 
 // giveBack turns the replica's dataset, or the one whose adoption did not end, into a plain dataset.
 func (w *Worker) giveBack(ctx context.Context) error {
 	d, name := w.s.placed(), w.s.nameAfterRelease()
 	if w.s.f.ds != nil && !w.s.marked(w.s.f.marks) {
-		d = w.s.f.former.ds
+		d = w.s.f.former.Dataset
 	}
 	d, err := w.home().GiveBack(ctx, d, cmp.Or(name, d.Name))
 	if err == nil && home.WasMounted(d) {
@@ -191,15 +190,12 @@ func (w *Worker) giveBack(ctx context.Context) error {
 	return home.Unmark(ctx, w.cfg.Engine, d)
 }
 
-func (w *Worker) releaseAndPrune(ctx context.Context, v zfs.Version, stays bool) error {
-	if stays {
-		return w.releaseAll(ctx, v)
-	}
+func (w *Worker) releaseAndPrune(ctx context.Context, v zfs.Version) error {
 	held, err := retention.HoldsOn(ctx, w.cfg.Engine, v)
 	if err != nil {
 		return err
 	}
-	if err := w.releaseAll(ctx, v); err != nil {
+	if err := w.untie(ctx, v); err != nil {
 		return err
 	}
 	acknowledged := slices.ContainsFunc(held, func(h zfs.Hold) bool { return strings.HasPrefix(h.Tag, naming.HoldStep) })
@@ -211,5 +207,5 @@ func (w *Worker) releaseAndPrune(ctx context.Context, v zfs.Version, stays bool)
 		w.log.Warn("a replication snapshot stays: somebody needs it", "snapshot", v.FullName(), "err", err)
 		return nil
 	}
-	return ignore(err, zfs.ErrNotExist)
+	return zfs.Ignore(err, zfs.ErrNotExist)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -42,18 +43,12 @@ func (w *Worker) liftQuotas(ctx context.Context, d zfs.Dataset) error {
 	return w.cfg.Engine.Set(ctx, d.Name, unlimited())
 }
 
-// reasonPlaceholder is the value of naming.MarkReason for an empty parent that tarn had created. The other values are
-// those of tarnv1.DivergentReason, in lower case and without the prefix.
-const reasonPlaceholder = "placeholder"
-
-func isPlaceholder(d zfs.Dataset) bool { return d.Local(naming.MarkReason) == reasonPlaceholder }
-
 // whyAside returns the value of naming.MarkReason for the replica's dataset.
 func (w *Worker) whyAside(ctx context.Context) string {
 	s, d := &w.s, *w.s.f.ds
 	if d.Local(naming.MarkContainer) != "" && len(s.f.versions) == 0 {
-		if base, err := w.cfg.Engine.Dataset(ctx, w.l.root()); err == nil && !MayHaveFiles(d, base.Referenced) {
-			return reasonPlaceholder
+		if base, err := w.cfg.Engine.Dataset(ctx, w.l.root()); err == nil && !inventory.MayHaveFiles(d, base.Referenced) {
+			return inventory.ReasonPlaceholder
 		}
 	}
 	switch {
@@ -63,7 +58,7 @@ func (w *Worker) whyAside(ctx context.Context) string {
 		return "replaced"
 	case s.reverting():
 		return "revert"
-	case s.f.marks.role != roleReplica || s.f.marks.epoch > 0 && s.writtenEpoch(s.f.marks) == s.f.marks.epoch-1:
+	case s.f.marks.Role != inventory.RoleReplica || s.f.marks.Epoch > 0 && s.writtenEpoch(s.f.marks) == s.f.marks.Epoch-1:
 		return "failover"
 	case strings.HasPrefix(s.f.versions.Newest().Name, naming.DivergentPrefix):
 		return "modified"
@@ -118,8 +113,8 @@ func (w *Worker) putAside(ctx context.Context) error {
 	w.view.clock.reset()
 	w.mu.Unlock()
 	w.log.Warn("diverged data put aside", "dataset", name, "epoch", w.s.writtenEpoch(f.marks))
-	if !w.s.reverting() && !w.s.a.GetSetAside() && reason != reasonPlaceholder { // these are intentional, so they do not count as divergence
-		w.hooks.Diverged(w.cfg.ShareID)
+	if !w.s.reverting() && !w.s.a.GetSetAside() && reason != inventory.ReasonPlaceholder { // these are intentional, so they do not count as divergence
+		w.cfg.Hooks.Diverged(w.cfg.ShareID)
 	}
 	return nil
 }
@@ -127,15 +122,15 @@ func (w *Worker) putAside(ctx context.Context) error {
 // writtenEpoch returns the epoch in which a dataset's data was written: the last one that this replica
 // owned. The epoch mark is not enough, because it may have been raised to the new owner's epoch before
 // the divergence was found.
-func (s *state) writtenEpoch(m marks) uint64 {
+func (s *state) writtenEpoch(m inventory.Marks) uint64 {
 	epoch := uint64(0)
 	for _, e := range s.a.GetLineage() {
-		if e.GetOwnerReplicaId() == s.a.GetReplicaId() && e.GetEpoch() <= m.epoch {
+		if e.GetOwnerReplicaId() == s.a.GetReplicaId() && e.GetEpoch() <= m.Epoch {
 			epoch = max(epoch, e.GetEpoch())
 		}
 	}
 	if epoch == 0 {
-		return m.epoch // this replica was never the owner
+		return m.Epoch // this replica was never the owner
 	}
 	return epoch
 }
@@ -161,10 +156,10 @@ func (w *Worker) rebase(ctx context.Context) error {
 	v, ok := zfs.History(versions).Find(w.s.f.common())
 	if !ok {
 		// The common snapshot is gone. Record that there is none, which leads to a full pull.
-		return w.cfg.Engine.Set(ctx, moved, map[string]string{naming.MarkOp: rebasePrefix + "0"})
+		return w.cfg.Engine.Set(ctx, moved, map[string]string{naming.MarkOp: inventory.RebasePrefix + "0"})
 	}
-	m := w.newMarks(roleReplica)
-	m.epoch = max(m.epoch, marksOf(*w.s.f.moved).epoch)
+	m := w.newMarks(inventory.RoleReplica)
+	m.Epoch = max(m.Epoch, inventory.MarksOf(*w.s.f.moved).Epoch)
 	props := restingProps(m)
 	maps.Copy(props, w.home().NewProperties())
 	if err := w.keepMountProps(ctx, moved, props); err != nil {
@@ -213,13 +208,13 @@ func (w *Worker) finishAside(ctx context.Context) error {
 		return err
 	}
 	if moved := *w.s.f.moved; moved.Local(naming.MarkWas) != "" || w.s.inPlace() { // mounted at the adopted path, it would hide the replica
-		if err := ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
+		if err := zfs.Ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
 			return fmt.Errorf("give up the replica's path: %w", err)
 		}
 	}
 	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, map[string]string{
-		naming.MarkRole: roleDivergent, naming.MarkOp: noOp, naming.MarkSince: time.Now().UTC().Format(time.RFC3339), naming.MarkBase: w.s.f.common().String(),
-		naming.MarkEpoch: strconv.FormatUint(w.s.writtenEpoch(marksOf(*w.s.f.moved)), 10),
+		naming.MarkRole: inventory.RoleDivergent, naming.MarkOp: inventory.NoOp, naming.MarkSince: time.Now().UTC().Format(time.RFC3339), naming.MarkBase: w.s.f.common().String(),
+		naming.MarkEpoch: strconv.FormatUint(w.s.writtenEpoch(inventory.MarksOf(*w.s.f.moved)), 10),
 		zfs.PropQuota:    none, zfs.PropRefQuota: none, zfs.PropReadOnly: on, zfs.PropCanMount: noauto,
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -56,7 +57,7 @@ func TestSurveyTellsWhatIsDifferent(t *testing.T) {
 	begun := time.Now()
 	head := []zfs.Version{{Kind: zfs.KindSnapshot, GUID: 1}, {Kind: zfs.KindSnapshot, GUID: 2}}
 	ds := zfs.Dataset{GUID: 7, Mountpoint: "/p/r", ReadOnly: true}
-	w := &Worker{s: state{f: facts{ds: &ds, versions: head, marks: marksOf(ds)}, changedAt: begun.Add(-time.Second)}}
+	w := &Worker{s: state{f: facts{ds: &ds, versions: head, marks: inventory.MarksOf(ds)}, changedAt: begun.Add(-time.Second)}}
 	for name, change := range map[string]func(d *zfs.Dataset, v *[]zfs.Version){
 		"another dataset": func(d *zfs.Dataset, _ *[]zfs.Version) { d.GUID = 8 },
 		"writable":        func(d *zfs.Dataset, _ *[]zfs.Version) { d.ReadOnly = false },
@@ -64,22 +65,22 @@ func TestSurveyTellsWhatIsDifferent(t *testing.T) {
 		"limit":           func(d *zfs.Dataset, _ *[]zfs.Version) { d.Quota = 1 },
 		"rolled back":     func(_ *zfs.Dataset, v *[]zfs.Version) { *v = head[:1] },
 		"marks": func(d *zfs.Dataset, _ *[]zfs.Version) {
-			d.User = map[string]zfs.Property{naming.MarkRole: {Value: roleFenced, Source: zfs.SourceLocal}}
+			d.User = map[string]zfs.Property{naming.MarkRole: {Value: inventory.RoleFenced, Source: zfs.SourceLocal}}
 		},
 	} {
 		d, v := ds, head
 		change(&d, &v)
 		older := catalog.Now()
 		w.catalog.Put(catalog.Now(), head)
-		if w.applySurvey(older, v) || w.differs(d, begun.Add(-time.Hour)) {
+		if w.applyListing(older, v) || w.differs(d, begun.Add(-time.Hour)) {
 			t.Errorf("%s: an older listing counts", name)
 		}
-		if !w.applySurvey(catalog.Now(), v) && !w.differs(d, begun) {
+		if !w.applyListing(catalog.Now(), v) && !w.differs(d, begun) {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
 	w.catalog.Put(catalog.Now(), head)
-	if w.applySurvey(catalog.Now(), head) || w.differs(ds, begun) {
+	if w.applyListing(catalog.Now(), head) || w.differs(ds, begun) {
 		t.Error("nothing is different")
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/cadence"
-	"tarn/agent/retention"
+	"tarn/agent/inventory"
 	"tarn/agent/stream"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -41,20 +41,20 @@ type rig struct {
 }
 
 type rigHost struct {
-	id, addr string
-	pool     string
-	fs       benchEngine
-	board    *stream.Board
-	client   *stream.Client
-	feed     *stream.Feed
-	server   *stream.Server
-	survey   *retention.Survey
-	cadence  *cadence.Cadence
-	workers  map[string]*Worker
-	assigned map[string]*tarnv1.Assignment
-	lease    *testLease
-	tls      *identity.Material
-	listener net.Listener
+	id, addr  string
+	pool      string
+	fs        benchEngine
+	board     *stream.Board
+	client    *stream.Client
+	feed      *stream.Feed
+	server    *stream.Server
+	inventory *inventory.Pool
+	cadence   *cadence.Cadence
+	workers   map[string]*Worker
+	assigned  map[string]*tarnv1.Assignment
+	lease     *testLease
+	tls       *identity.Material
+	listener  net.Listener
 }
 
 // benchEngine is a host's storage.
@@ -114,13 +114,13 @@ func (r *rig) newHost(ca *identity.CA, open storage) *rigHost {
 	bench(b, err)
 	h.feed, err = stream.NewFeed(stream.FeedConfig{Client: h.client, Logger: log})
 	bench(b, err)
-	rounds := cadence.Config{Engine: h.fs, Root: h.root(), Board: h.board, Logger: log}
+	h.inventory = inventory.New(h.fs, h.root())
+	rounds := cadence.Config{Engine: h.fs, Inventory: h.inventory, Board: h.board, Logger: log}
 	if host, real := h.fs.(*zfs.Host); real && realzfs.Kernel() {
 		rounds.Sync = func(ctx context.Context) error { return host.Sync(ctx, h.pool) }
 	}
 	h.cadence, err = cadence.New(rounds)
 	bench(b, err)
-	h.survey = retention.NewSurvey(h.fs, h.root())
 	h.server, err = stream.NewServer(stream.Config{
 		Engine: h.fs, Board: h.board, Logger: log, Listed: h.cadence.Listed,
 		PeerID: func(q *http.Request) (string, error) {
@@ -174,7 +174,7 @@ func (r *rig) worker(ctx context.Context, g *errgroup.Group, h *rigHost, as *tar
 	bench(r.b, err)
 	w, err := NewWorker(Config{
 		ReplicaID: as.GetReplicaId(), ShareID: as.GetShareId(), Pool: h.pool, Base: testBase, Engine: h.fs, Source: h.client,
-		Feed: h.feed, Board: h.board, Cadence: h.cadence, Settle: h.server.Settle, Lacks: LacksOf(caps), Can: caps.StreamFlags(), Survey: h.survey, Exports: &testExports{all: map[string]bool{}}, Lease: h.lease,
+		Feed: h.feed, Board: h.board, Cadence: h.cadence, Settle: h.server.Settle, Lacks: LacksOf(caps), Can: caps.StreamFlags(), Inventory: h.inventory, Exports: &testExports{all: map[string]bool{}}, Lease: h.lease,
 		Publish: func(*tarnv1.ReplicaReport) { r.poke() }, Hooks: Hooks{Phase: r.phase}, Logger: slog.New(slog.DiscardHandler),
 	})
 	bench(r.b, err)

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/agent/inventory"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
@@ -77,7 +78,7 @@ func (s *spawns) reset() map[string]int {
 // onPools opens a host on a new pool of its own.
 func (s *spawns) onPools(b testing.TB) (benchEngine, string) {
 	pool := realzfs.NewPool(b, 6<<10)
-	h, err := zfs.New(zfs.Config{Pools: []string{pool.Name}, UserProperties: Marks(), Exited: s.ended})
+	h, err := zfs.New(zfs.Config{Pools: []string{pool.Name}, UserProperties: inventory.UserProperties(), Exited: s.ended})
 	bench(b, err)
 	b.Cleanup(func() { _ = h.Close() })
 	return h, pool.Name

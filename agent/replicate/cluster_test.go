@@ -23,6 +23,7 @@ import (
 
 	"tarn/agent/cadence"
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/keys"
 	"tarn/agent/stream"
 	"tarn/controlplane/identity"
@@ -164,11 +165,13 @@ func (h *testHost) start() {
 	log := slog.New(slog.NewTextHandler(newLogOnFailure(h.c.t, h.id[:4]), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	feed, err := stream.NewFeed(stream.FeedConfig{Client: h.client, Logger: log})
 	h.c.must(err)
-	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Root: h.root(), Board: h.board, Logger: log, Sync: syncOf(h)})
+	seen := inventory.New(h.fs, h.root())
+	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Inventory: seen, Board: h.board, Logger: log, Sync: syncOf(h)})
 	h.c.must(err)
 	lacks := lacksOf(h.fs)
 	_, lacks.MountProperties = h.fs.(*dirStorage)
 	h.worker, err = NewWorker(Config{
+		Inventory: seen,
 		ReplicaID: h.replica, ShareID: h.c.share, Pool: h.pool, Base: testBase, Engine: h.fs, Lacks: lacks, Can: flagsOf(h.fs),
 		Place: h.place, Places: h.places, Source: h.client, Feed: feed, Board: h.board, Cadence: cadence, Exports: h.exports, Lease: h.lease, Keys: h.keys, Damage: h.damage,
 		Publish: func(*tarnv1.ReplicaReport) { h.c.poke() }, Logger: log, KeepRecent: 4, AwayBudget: h.away, Settle: h.settle,
@@ -427,7 +430,7 @@ func (h *testHost) equal(o *testHost) bool {
 // clean checks that nothing of tarn's is left where nothing should be.
 func (h *testHost) clean() {
 	h.c.t.Helper()
-	if list := h.snapshots(h.root() + "/" + stagingDir + "/" + h.replica); list != nil {
+	if list := h.snapshots(h.root() + "/" + inventory.StagingDir + "/" + h.replica); list != nil {
 		h.c.t.Errorf("staging left: %v", list)
 	}
 	// Two while a newer one takes an older one's place, which goes on while we look.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/agent/inventory"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -237,7 +238,7 @@ func crashesOfAFirstReplica(t *testing.T, on maker, points crashes, cut int64) {
 		c.recover(b, dead.Load, inSync(a, b))
 		c.until("replica complete", inSync(a, b))
 		b.clean()
-		if _, err := b.fs.Dataset(t.Context(), b.root()+"/"+stagingDir+"/"+b.replica); !errors.Is(err, zfs.ErrNotExist) {
+		if _, err := b.fs.Dataset(t.Context(), b.root()+"/"+inventory.StagingDir+"/"+b.replica); !errors.Is(err, zfs.ErrNotExist) {
 			t.Fatalf("staging: %v", err)
 		}
 		return dead

@@ -9,6 +9,7 @@ import (
 	"path"
 	"strconv"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/agent/retention"
@@ -16,7 +17,7 @@ import (
 )
 
 func (w *Worker) create(ctx context.Context) error {
-	props := restingProps(w.newMarks(rolePrimary))
+	props := restingProps(w.newMarks(inventory.RolePrimary))
 	if size := w.s.a.GetSizeGib(); size > 0 && !w.s.a.GetNoQuota() {
 		props[zfs.PropRefQuota] = strconv.FormatInt(size*gib, 10)
 	}
@@ -49,7 +50,7 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 	if !ok {
 		return &zfs.Error{Op: "clone", Object: from, Class: zfs.ErrNotExist, Text: "no snapshot of GUID " + zfs.GUID(src.GetGuid()).String()}
 	}
-	props, clone := restingProps(w.newMarks(rolePrimary)), func(props map[string]string) error {
+	props, clone := restingProps(w.newMarks(inventory.RolePrimary)), func(props map[string]string) error {
 		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)
 	}
 	maps.Copy(props, w.home().NewProperties())
@@ -68,7 +69,7 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 // marks come first, so that a dataset of that name always has them. If it replaces an adopted dataset,
 // it inherits that dataset's path and the record for giving it back.
 func (w *Worker) installStaging(ctx context.Context) error {
-	props := restingProps(w.newMarks(roleReplica))
+	props := restingProps(w.newMarks(inventory.RoleReplica))
 	maps.Copy(props, w.s.f.managed())
 	maps.Copy(props, w.home().NewProperties())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }

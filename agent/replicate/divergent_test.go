@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/agent/divergent"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -28,7 +30,7 @@ func orderFor(d *tarnv1.DivergentCopy) *tarnv1.PurgeOrder {
 	return &tarnv1.PurgeOrder{Guid: d.GetGuid(), Dataset: d.GetDataset(), ShareId: d.GetShareId(), ReplicaId: d.GetReplicaId()}
 }
 
-func (h *testHost) copies() Copies { return NewCopies(h.fs, testRoot) }
+func (h *testHost) copies() divergent.Copies { return divergent.New(h.fs, testRoot) }
 
 func TestCopyIsDescribed(t *testing.T) {
 	c, a, aside := apart(t)
@@ -60,7 +62,7 @@ func TestCopyIsDescribed(t *testing.T) {
 		t.Errorf("unknown GUID: %v", err)
 	}
 	ds, _, _ := a.fs.Peek(a.dataset())
-	if _, err := a.copies().Detail(t.Context(), ds.GUID); !errors.Is(err, errNotACopy) {
+	if _, err := a.copies().Detail(t.Context(), ds.GUID); !errors.Is(err, divergent.ErrNotACopy) {
 		t.Errorf("the replica itself: %v", err)
 	}
 }
@@ -109,7 +111,9 @@ func purgeUnpins(t *testing.T, on maker) {
 // learned.
 func judged(t *testing.T, h *testHost) []*tarnv1.RetentionVerdict {
 	t.Helper()
-	p, err := h.worker.newPruner().Preview(t.Context(), h.want, nil)
+	seen, err := h.worker.cfg.Inventory.Whole(t.Context())
+	check(t, err)
+	p, err := h.worker.newPruner().Preview(t.Context(), h.want, nil, seen)
 	check(t, err)
 	return p.GetSnapshots()
 }
@@ -129,13 +133,13 @@ func TestPurgeObeysItsOrderOnly(t *testing.T) {
 	}
 	o := orderFor(aside)
 	o.Guid = uint64(ds.GUID)
-	refuses("the replica's own dataset", o, errNotACopy)
+	refuses("the replica's own dataset", o, divergent.ErrNotACopy)
 	o = orderFor(aside)
 	o.ReplicaId = "another"
-	refuses("another replica's", o, errNotACopy)
+	refuses("another replica's", o, divergent.ErrNotACopy)
 	o = orderFor(aside)
 	o.ShareId = "another"
-	refuses("another share's", o, errNotACopy)
+	refuses("another share's", o, divergent.ErrNotACopy)
 
 	last := a.snapshots(aside.GetDataset())[snaps-1].FullName()
 	check(t, a.fs.Hold(t.Context(), "lawyers", last))
@@ -144,19 +148,19 @@ func TestPurgeObeysItsOrderOnly(t *testing.T) {
 	check(t, a.fs.Clone(t.Context(), last, testRoot+"/look", nil))
 	refuses("cloned by somebody", orderFor(aside), zfs.ErrHasClones)
 	check(t, a.fs.Destroy(t.Context(), testRoot+"/look"))
-	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{naming.MarkRole: roleReplica}))
-	refuses("not marked as a copy", orderFor(aside), errNotACopy)
-	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{naming.MarkRole: roleDivergent}))
+	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{naming.MarkRole: inventory.RoleReplica}))
+	refuses("not marked as a copy", orderFor(aside), divergent.ErrNotACopy)
+	check(t, a.fs.Set(t.Context(), aside.GetDataset(), map[string]string{naming.MarkRole: inventory.RoleDivergent}))
 
 	// By whatever name, the GUID counts; the name in the order does not.
-	elsewhere := testRoot + "/" + divergentDir + "/renamed"
+	elsewhere := testRoot + "/" + inventory.DivergentDir + "/renamed"
 	check(t, a.fs.Rename(t.Context(), aside.GetDataset(), elsewhere))
 	o = orderFor(aside)
 	check(t, a.copies().Purge(t.Context(), o))
 	if _, _, there := a.fs.Peek(elsewhere); there {
 		t.Error("renamed copy is still there")
 	}
-	if err := NewCopies(a.fs, "elsewhere/tarn").Purge(t.Context(), o); !errors.Is(err, errRootGone) {
+	if err := divergent.New(a.fs, "elsewhere/tarn").Purge(t.Context(), o); !errors.Is(err, divergent.ErrRootGone) {
 		t.Errorf("on a pool that is not there: %v", err)
 	}
 }
@@ -168,7 +172,7 @@ func TestPurgeGivesUpToOthers(t *testing.T) {
 	from := aside.GetDataset() + "@" + naming.UserPrefix + "1"
 	check(t, a.fs.Snapshot(ctx, from))
 	other := layout{pool: testPool, base: testBase, share: "other", replica: "other"}
-	check(t, a.fs.Clone(ctx, from, other.dataset(), restingProps(marks{share: "other", replica: "other", role: rolePrimary, epoch: 1})))
+	check(t, a.fs.Clone(ctx, from, other.dataset(), restingProps(inventory.Marks{Share: "other", Replica: "other", Role: inventory.RolePrimary, Epoch: 1})))
 	check(t, a.copies().Purge(ctx, orderFor(aside)))
 	if _, _, there := a.fs.Peek(aside.GetDataset()); there {
 		t.Error("the copy is still there")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -110,7 +111,7 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 	case doReunite:
 		return w.succeed(ctx, w.s.f.carrier)
 	case doDropPlaceholder:
-		return e.Destroy(ctx, w.s.f.lastAside(isPlaceholder).Name)
+		return e.Destroy(ctx, w.s.f.lastAside(inventory.IsPlaceholder).Name)
 	case doGone:
 		return w.finish(ctx)
 	}
@@ -125,7 +126,7 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	case doRecord:
 		return w.recordFormer(ctx)
 	case doFree:
-		if err := w.home().Unmount(ctx, w.s.f.former.ds.Name, false); err != nil {
+		if err := w.home().Unmount(ctx, w.s.f.former.Name, false); err != nil {
 			return err
 		}
 		w.s.formerFree = true
@@ -175,7 +176,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		}
 		ds.ReadOnly = a.kind == doReadOnly
 		// zfs-fuse counts the last written bytes only with the next transaction group, for which this has waited.
-		w.stale = w.stale || ds.ReadOnly && w.s.f.marks.role == rolePrimary && w.s.a.GetRole() != tarnv1.Role_ROLE_FENCED
+		w.stale = w.stale || ds.ReadOnly && w.s.f.marks.Role == inventory.RolePrimary && w.s.a.GetRole() != tarnv1.Role_ROLE_FENCED
 	case doMark:
 		return w.mark(ctx, a.marks)
 	case doKeepFlags:
@@ -191,13 +192,13 @@ func (w *Worker) change(ctx context.Context, a action) error {
 
 // mark sets the dataset's marks. In the same call it opens or closes the period in tarn:received, if
 // the dataset starts to follow another replica or becomes the owner.
-func (w *Worker) mark(ctx context.Context, m marks) error {
-	f, props := &w.s.f, m.properties()
+func (w *Worker) mark(ctx context.Context, m inventory.Marks) error {
+	f, props := &w.s.f, m.Properties()
 	received := f.received
 	switch last := f.versions.Newest().CreateTXG; {
-	case m.role == roleReplica && m.op == "":
+	case m.Role == inventory.RoleReplica && m.Op == "":
 		received = received.Begin(last)
-	case m.role == rolePrimary:
+	case m.Role == inventory.RolePrimary:
 		received = received.End(last)
 	}
 	if !slices.Equal(received, f.received) {
@@ -224,7 +225,7 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 		}
 	}
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
-	over := role == tarnv1.Role_ROLE_ACTIVE && !reverts || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.role != roleReplica
+	over := role == tarnv1.Role_ROLE_ACTIVE && !reverts || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.Role != inventory.RoleReplica
 	force := over && f != nil && f.count >= forceAfter
 	if w.s.unclaimed() { // root does not know it as a part of its tree
 		return w.cfg.Engine.Unmount(ctx, name, force)

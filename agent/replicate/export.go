@@ -4,8 +4,16 @@ import (
 	"context"
 	"fmt"
 
+	"tarn/agent/inventory"
 	tarnv1 "tarn/proto/tarn/v1"
 )
+
+// exportResult is the outcome of the last calls of the Exporter.
+type exportResult struct {
+	shown    lastExport
+	paths    []*tarnv1.ReportedExport
+	ruleErrs []*tarnv1.RuleError
+}
 
 // HasEndpoint reports whether a replica is served at a service address or by a share server.
 func HasEndpoint(e *tarnv1.Exports) bool { return e.GetService() != nil || e.GetShareServer() != nil }
@@ -19,7 +27,7 @@ type lastExport struct {
 // expose performs doExport and doUnexport. The export's state counts as unknown until the exporter has
 // returned successfully.
 func (w *Worker) expose(ctx context.Context, a action) error {
-	mountpoint := w.shown.mountpoint // used if the dataset no longer exists
+	mountpoint := w.exports.shown.mountpoint // used if the dataset no longer exists
 	if w.s.f.ds != nil {
 		mountpoint = w.s.f.ds.Mountpoint
 	}
@@ -33,7 +41,7 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 		if err := w.unexport(ctx, mountpoint, w.s.clientsWait()); err != nil {
 			return fmt.Errorf("remove export: %w", err)
 		}
-		w.s.export, w.paths, w.ruleErrs = &exportState{waits: w.s.clientsWait()}, nil, nil
+		w.s.export, w.exports.paths, w.exports.ruleErrs = &exportState{waits: w.s.clientsWait()}, nil, nil
 		return nil
 	}
 	want := w.s.a.GetExports()
@@ -45,17 +53,17 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 		if err := w.unexport(ctx, mountpoint, false); err != nil {
 			return fmt.Errorf("remove export: %w", err)
 		}
-		w.paths, w.ruleErrs, w.s.export = nil, nil, &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
+		w.exports.paths, w.exports.ruleErrs, w.s.export = nil, nil, &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
 		return nil
 	}
 	paths, ruleErrs, err := w.cfg.Exports.Apply(ctx, mountpoint, want, a.readOnly)
 	if err != nil {
 		if HasEndpoint(want) {
-			w.shown, w.s.export = lastExport{mountpoint: mountpoint}, &exportState{active: true, lapsed: true, at: mountpoint}
+			w.exports.shown, w.s.export = lastExport{mountpoint: mountpoint}, &exportState{active: true, lapsed: true, at: mountpoint}
 		}
 		return fmt.Errorf("apply exports: %w", err)
 	}
-	w.paths, w.ruleErrs, w.shown = paths, ruleErrs, lastExport{mountpoint: mountpoint}
+	w.exports.paths, w.exports.ruleErrs, w.exports.shown = paths, ruleErrs, lastExport{mountpoint: mountpoint}
 	w.s.export = &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
 	return nil
 }
@@ -67,7 +75,7 @@ func (s *state) clientsWait() bool {
 	case tarnv1.Role_ROLE_ACTIVE, tarnv1.Role_ROLE_FENCED:
 		return s.f.ds != nil && s.f.ds.Mountpoint != "" && !s.a.GetSeal()
 	case tarnv1.Role_ROLE_SECONDARY:
-		return s.f.ds != nil && s.f.ds.Mountpoint != "" && s.readable() && s.f.marks.role == roleReplica && s.forked() == nil && !s.modified
+		return s.f.ds != nil && s.f.ds.Mountpoint != "" && s.readable() && s.f.marks.Role == inventory.RoleReplica && s.forked() == nil && !s.modified
 	}
 	return false
 }
@@ -82,16 +90,16 @@ func (s *state) waitsInVain() bool {
 // If the mountpoint has changed, it also removes the last export, unless that is suspended. The helper may no longer
 // accept its path, and the next Apply replaces it.
 func (w *Worker) unexport(ctx context.Context, mountpoint string, suspend bool) error {
-	if last := w.shown; last.mountpoint != "" && last.mountpoint != mountpoint && !last.suspended {
+	if last := w.exports.shown; last.mountpoint != "" && last.mountpoint != mountpoint && !last.suspended {
 		if err := w.cfg.Exports.Remove(ctx, last.mountpoint); err != nil {
 			return err
 		}
 	}
-	switch w.shown = (lastExport{}); {
+	switch w.exports.shown = (lastExport{}); {
 	case mountpoint == "":
 		return nil
 	case suspend:
-		w.shown = lastExport{mountpoint: mountpoint, suspended: true}
+		w.exports.shown = lastExport{mountpoint: mountpoint, suspended: true}
 		return w.cfg.Exports.Suspend(ctx, mountpoint)
 	}
 	return w.cfg.Exports.Remove(ctx, mountpoint)

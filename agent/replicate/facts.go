@@ -1,6 +1,8 @@
 package replicate
 
 import (
+	"tarn/agent/adoption"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	"tarn/zfs"
@@ -12,7 +14,7 @@ type facts struct {
 	away     string       // the dataset's current name, if it was renamed outside tarn
 	awayPath string       // its mountpoint under that name
 	astray   bool         // ds is in place and mounted, but not at its mountpoint, as after zfs rename -u
-	marks    marks
+	marks    inventory.Marks
 	earlier  uint64            // see naming.MarkEarlier
 	received retention.Periods // in which ds followed another replica
 	versions zfs.History       // of ds, as the catalog had them when the step began
@@ -29,7 +31,7 @@ type facts struct {
 	carrier string
 	// former is the dataset that has the assignment's ManagedFrom name, or nil. orphan means that the
 	// parent of that name no longer exists.
-	former *former
+	former *adoption.Candidate
 	orphan bool
 }
 
@@ -58,7 +60,7 @@ func (f *facts) common() zfs.GUID {
 	if f.moved == nil {
 		return 0
 	}
-	g, _ := marksOf(*f.moved).rebase()
+	g, _ := inventory.MarksOf(*f.moved).Rebase()
 	return g
 }
 
@@ -81,7 +83,7 @@ func (f *facts) replaced() string {
 // managed returns the adoption marks of the newest divergent copy that was an adopted dataset. The map
 // is empty if there is no such copy.
 func (f *facts) managed() map[string]string {
-	last := f.lastAside(func(d zfs.Dataset) bool { return d.Local(naming.MarkWas) != "" && !isPlaceholder(d) })
+	last := f.lastAside(func(d zfs.Dataset) bool { return d.Local(naming.MarkWas) != "" && !inventory.IsPlaceholder(d) })
 	kept := map[string]string{}
 	for _, mark := range []string{naming.MarkFrom, naming.MarkWas} {
 		if value := last.Local(mark); value != "" {
@@ -89,25 +91,4 @@ func (f *facts) managed() map[string]string {
 		}
 	}
 	return kept
-}
-
-// former describes a dataset under the name that it has outside tarn: before its adoption, or after it
-// is given back.
-type former struct {
-	ds    zfs.Dataset
-	marks marks
-	// below is the name of one child dataset, or "".
-	below string
-	// stray means that the dataset is a replica in place that is not assigned to this host.
-	stray bool
-	// inFstab means that /etc/fstab mounts the dataset at boot.
-	inFstab bool
-	// empty means that the dataset is a container without snapshots.
-	empty bool
-	// volume means that the dataset is not a filesystem.
-	volume bool
-	// keyRoot is the encryption root, or "" if the dataset is not encrypted. locked means that its key
-	// is not loaded.
-	keyRoot string
-	locked  bool
 }

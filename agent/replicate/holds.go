@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -45,7 +46,7 @@ func (w *Worker) holdLast(ctx context.Context) error {
 func (w *Worker) releaseReceipts(ctx context.Context) error {
 	w.s.heldOlder = true // stays set if the release fails
 	if older := w.s.heldBefore(); len(older) > 0 {
-		if err := ignore(w.cfg.Engine.Release(ctx, naming.HoldLast+w.cfg.ReplicaID, older...), zfs.ErrNotExist); err != nil {
+		if err := zfs.Ignore(w.cfg.Engine.Release(ctx, naming.HoldLast+w.cfg.ReplicaID, older...), zfs.ErrNotExist); err != nil {
 			return err
 		}
 	}
@@ -70,11 +71,11 @@ func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	var guesses map[string][]zfs.Version
-	if !w.guessed {
+	if !w.upkeep.guessed {
 		guesses = w.s.unloggedHeads()
 	}
 	changed, err := w.cfg.Settle(ctx, w.cfg.ReplicaID, w.s.f.versions, guesses)
-	w.guessed = (w.guessed || err == nil) && !w.s.following() // a promoted replica knows no steps either
+	w.upkeep.guessed = (w.upkeep.guessed || err == nil) && !w.s.following() // a promoted replica knows no steps either
 	return changed, err
 }
 
@@ -121,14 +122,9 @@ func (s *state) mayBePeersHead(v zfs.Version) bool {
 // The oldest IDs are dropped; a share has far fewer replicas at any one time.
 const maxNoted = 20
 
-// notedPeers returns the replica IDs in a dataset's tarn:peers mark, oldest first.
-func notedPeers(d zfs.Dataset) []string {
-	return strings.FieldsFunc(d.Local(naming.MarkPeers), func(r rune) bool { return r == ',' })
-}
-
 // unnotedPeers returns the peers that are missing from the dataset's tarn:peers mark.
 func unnotedPeers(d zfs.Dataset, peers []string) []string {
-	known := notedPeers(d)
+	known := inventory.NotedPeers(d)
 	return slices.DeleteFunc(slices.Clone(peers), func(id string) bool { return slices.Contains(known, id) })
 }
 
@@ -136,50 +132,9 @@ func unnotedPeers(d zfs.Dataset, peers []string) []string {
 // engine that cannot list holds.
 func (w *Worker) notePeers(ctx context.Context) error {
 	ds := *w.s.f.ds
-	all := append(notedPeers(ds), unnotedPeers(ds, peerReplicas(w.s.a))...)
+	all := append(inventory.NotedPeers(ds), unnotedPeers(ds, peerReplicas(w.s.a))...)
 	all = all[max(0, len(all)-maxNoted):]
 	return w.cfg.Engine.Set(ctx, ds.Name, map[string]string{naming.MarkPeers: strings.Join(all, ",")})
-}
-
-func (w *Worker) releaseAll(ctx context.Context, v zfs.Version) error {
-	if v.UserRefs == 0 {
-		return nil
-	}
-	holds, err := w.cfg.Engine.Holds(ctx, v.FullName())
-	if errors.Is(err, zfs.ErrUnsupported) {
-		return w.releaseKnown(ctx, v)
-	}
-	if err != nil {
-		return fmt.Errorf("list holds: %w", err)
-	}
-	for _, h := range holds {
-		if !strings.HasPrefix(h.Tag, "tarn.") && h.Tag != naming.HoldDivergent {
-			continue // an operator's hold; the destroy will fail and name it
-		}
-		if err := w.cfg.Engine.Release(ctx, h.Tag, v.FullName()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// releaseKnown releases every hold that tarn may have placed on v, for engines that cannot list holds.
-// Releasing a hold that does not exist has no effect.
-func (w *Worker) releaseKnown(ctx context.Context, v zfs.Version) error {
-	d, err := w.cfg.Engine.Dataset(ctx, v.Dataset)
-	if err != nil {
-		return fmt.Errorf("look at whose holds there are: %w", err)
-	}
-	tags := []string{naming.HoldLast + w.cfg.ReplicaID, naming.HoldDivergent}
-	for _, id := range append(notedPeers(d), unnotedPeers(d, peerReplicas(w.s.a))...) {
-		tags = append(tags, naming.HoldStep+id, naming.HoldLast+id)
-	}
-	for _, tag := range tags {
-		if err := ignore(w.cfg.Engine.Release(ctx, tag, v.FullName()), zfs.ErrNotExist); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // nameHolders adds the tags of a snapshot's remaining holds to the error of a failed destroy, if the

@@ -22,7 +22,7 @@ func TestIdleIsOfThePreparationAndOfItsHead(t *testing.T) {
 	if !w.idleSincePreparing(head) || w.idleSincePreparing(head+1) {
 		t.Error("idle does not go by the snapshot that is reported")
 	}
-	if w.preparing = time.Now().Add(time.Hour); w.idleSincePreparing(head) {
+	if w.use.preparing = time.Now().Add(time.Hour); w.idleSincePreparing(head) {
 		t.Error("idle by a look before the preparation")
 	}
 }

@@ -21,7 +21,14 @@ const (
 // unseenUser is reported as the user of a busy dataset on which no process with open files is found.
 const unseenUser = "somebody whom its host does not show, perhaps in a container"
 
-// lookForUsers updates w.use with the processes and clients that block an unmount of the dataset. It
+// usage is the search for the share's users before a promotion.
+type usage struct {
+	preparing time.Time // when the worker learned of the promotion
+	found     *tarnv1.InUse
+	at        time.Time // when they were found
+}
+
+// lookForUsers updates w.use.found with the processes and clients that block an unmount of the dataset. It
 // does so only while a promotion is being prepared, or while open files block a demotion.
 func (w *Worker) lookForUsers(ctx context.Context) {
 	op, stopping := w.s.a.GetPreparingOpId(), w.stuckOpen()
@@ -29,10 +36,10 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 		op = w.s.a.GetOpId()
 	}
 	if op == "" {
-		w.use = nil
+		w.use.found = nil
 		return
 	}
-	if w.use.GetOpId() == op && w.use.GetStopping() == stopping && time.Since(w.used) < useEvery && w.s.changedAt.Before(w.used) {
+	if w.use.found.GetOpId() == op && w.use.found.GetStopping() == stopping && time.Since(w.use.at) < useEvery && w.s.changedAt.Before(w.use.at) {
 		return
 	}
 	use := &tarnv1.InUse{OpId: op, Stopping: stopping}
@@ -56,7 +63,7 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	if stopping && len(use.By) == 0 {
 		use.By = []string{unseenUser}
 	}
-	w.use, w.used = use, time.Now()
+	w.use.found, w.use.at = use, time.Now()
 }
 
 // searchUsers calls Config.Users until the replica gets another role. On a slow host the search can outlast the lease
@@ -87,5 +94,5 @@ func (w *Worker) idleSincePreparing(head zfs.GUID) bool {
 		return false
 	}
 	t, _ := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
-	return t.Idle && t.Head.GUID == head && t.AsOf.After(w.preparing)
+	return t.Idle && t.Head.GUID == head && t.AsOf.After(w.use.preparing)
 }

@@ -18,6 +18,13 @@ import (
 // keyRetryEvery is the interval between checks of a correct key file while no stream arrives.
 const keyRetryEvery = time.Minute
 
+// keyWatch is the state of the checks of an encrypted dataset's key.
+type keyWatch struct {
+	file     keyFile
+	seen     time.Time // when the key's status was last read
+	renewals uint64    // counts the snapshots that were requested to replicate a changed key
+}
+
 // keyFile is the result of the last check of the key file.
 type keyFile struct {
 	tried    time.Time
@@ -36,10 +43,10 @@ func (w *Worker) untilKeyTry(now time.Time) time.Duration {
 		return keyEvery // clients may be waiting, and checking a passphrase is slow on purpose
 	}
 	every := keyRetryEvery
-	if w.key.missing || w.key.misfit != nil || w.s.following() && w.key.head != w.s.f.versions.Newest().GUID {
+	if w.key.file.missing || w.key.file.misfit != nil || w.s.following() && w.key.file.head != w.s.f.versions.Newest().GUID {
 		every = keyEvery
 	}
-	return max(0, every-now.Sub(w.key.tried))
+	return max(0, every-now.Sub(w.key.file.tried))
 }
 
 // tryKeyFile verifies the key file of a dataset whose key is loaded, if a check is due. A missing file
@@ -47,34 +54,34 @@ func (w *Worker) untilKeyTry(now time.Time) time.Duration {
 // the active replica, it requests a snapshot, which carries the new key to the secondaries.
 func (w *Worker) tryKeyFile(ctx context.Context) {
 	if w.s.locked() {
-		w.key = keyFile{}
+		w.key.file = keyFile{}
 	}
 	if w.untilKeyTry(time.Now()) > 0 {
 		return
 	}
-	before, newest, file := w.key, w.s.f.versions.Newest(), w.cfg.Keys.Path(w.cfg.ShareID)
-	w.key = keyFile{tried: time.Now(), head: newest.GUID}
+	before, newest, file := w.key.file, w.s.f.versions.Newest(), w.cfg.Keys.Path(w.cfg.ShareID)
+	w.key.file = keyFile{tried: time.Now(), head: newest.GUID}
 	var sources []string
 	if info, err := os.Stat(file); err == nil {
-		w.key.modified, sources = info.ModTime(), []string{file}
+		w.key.file.modified, sources = info.ModTime(), []string{file}
 	}
 	if w.hasOwnKeyLocation() {
 		sources = append(sources, zfs.OwnKeyLocation)
 	}
-	if w.key.missing = len(sources) == 0; w.key.missing {
+	if w.key.file.missing = len(sources) == 0; w.key.file.missing {
 		return
 	}
 	if err := w.withKey(ctx, sources, w.cfg.Engine.CheckKey); sources[0] == zfs.OwnKeyLocation && zfs.KeyIsUnread(err) {
-		w.key.missing = true // such as on a stick that is plugged in only for a boot
+		w.key.file.missing = true // such as on a stick that is plugged in only for a boot
 		return
 	} else if errors.Is(err, zfs.ErrKey) {
-		w.key.misfit = err
+		w.key.file.misfit = err
 	} else if err != nil {
-		w.key.misfit = before.misfit // the check was inconclusive, so keep the last result
+		w.key.file.misfit = before.misfit // the check was inconclusive, so keep the last result
 	}
-	replaced := !w.key.modified.Equal(before.modified) && (!before.modified.IsZero() || w.key.modified.After(newest.Creation.Add(time.Second)))
-	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && newest.GUID != 0 && (replaced || (w.key.misfit == nil) != (before.misfit == nil)) {
-		w.renewals++
+	replaced := !w.key.file.modified.Equal(before.modified) && (!before.modified.IsZero() || w.key.file.modified.After(newest.Creation.Add(time.Second)))
+	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && newest.GUID != 0 && (replaced || (w.key.file.misfit == nil) != (before.misfit == nil)) {
+		w.key.renewals++
 	}
 }
 
@@ -85,7 +92,7 @@ func (w *Worker) keyReport() *tarnv1.ReplicaError {
 		consequence = "the share will not be served after the next start of this host"
 	}
 	file := w.cfg.Keys.Path(w.cfg.ShareID)
-	if w.key.modified.IsZero() {
+	if w.key.file.modified.IsZero() {
 		return &tarnv1.ReplicaError{
 			Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, Retrying: true,
 			Message: fmt.Sprintf("%s: its keylocation %s gives no key that fits. Put the share's present key there, or into %s; `zfs load-key -n %s` tries it",

@@ -3,11 +3,14 @@ package replicate
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -20,6 +23,22 @@ const maintainEvery = time.Minute
 // pruneAfter is the number of new versions that triggers retention at once.
 const pruneAfter = 8
 
+// upkeep is the state of retention.
+type upkeep struct {
+	pruned  pruned
+	early   earlyPruning
+	guessed bool      // Config.Settle has been told the unlogged heads
+	waiting int       // the states that only a former policy keeps
+	called  time.Time // when the copies were last asked to report their snapshots
+}
+
+// pruned describes the last successful run of retention.
+type pruned struct {
+	at    time.Time
+	count int // number of versions that remained
+	keep  *tarnv1.KeepPolicy
+}
+
 // maintain runs retention if it is due, and reports whether it ran. It is called only when the worker
 // has no other action to perform.
 func (w *Worker) maintain(ctx context.Context) bool {
@@ -27,8 +46,8 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	if !w.retains() || w.backingOff(doPrune) {
 		return false
 	}
-	pile := len(f.versions)-w.pruned.count >= pruneAfter*w.leisure() || w.s.heldOlder
-	if !pile && now.Sub(w.pruned.at) < w.maintainPause() && proto.Equal(w.s.a.GetKeep(), w.pruned.keep) {
+	pile := len(f.versions)-w.upkeep.pruned.count >= pruneAfter*w.leisure() || w.s.heldOlder
+	if !pile && now.Sub(w.upkeep.pruned.at) < w.maintainPause() && proto.Equal(w.s.a.GetKeep(), w.upkeep.pruned.keep) {
 		return false
 	}
 	if err := w.runRetention(ctx, pile); err != nil {
@@ -37,7 +56,7 @@ func (w *Worker) maintain(ctx context.Context) bool {
 		return true
 	}
 	delete(w.failures, doPrune)
-	w.pruned = pruned{at: now, count: len(w.s.f.versions), keep: w.s.a.GetKeep()}
+	w.upkeep.pruned = pruned{at: now, count: len(w.s.f.versions), keep: w.s.a.GetKeep()}
 	w.measureHistory(ctx)
 	return true
 }
@@ -45,10 +64,10 @@ func (w *Worker) maintain(ctx context.Context) bool {
 // leisure returns the factor by which retention may run less often; see retention.Leisure. It is 1 if
 // the policy has changed since the last run.
 func (w *Worker) leisure() int {
-	if !proto.Equal(w.s.a.GetKeep(), w.pruned.keep) {
+	if !proto.Equal(w.s.a.GetKeep(), w.upkeep.pruned.keep) {
 		return 1
 	}
-	return retention.Leisure(w.s.a, w.pruned.count)
+	return retention.Leisure(w.s.a, w.upkeep.pruned.count)
 }
 
 func (w *Worker) maintainPause() time.Duration { return time.Duration(w.leisure()) * maintainEvery }
@@ -60,38 +79,41 @@ func (w *Worker) retains() bool {
 		(role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY)
 }
 
-// measureHistory updates the space in use from the survey that retention has just used.
+// top returns the dataset from which the inventory lists the replica. That is the root for all members of a tree.
+func (w *Worker) top() string { return strings.TrimSuffix(w.l.dataset(), "/"+w.s.a.GetMemberName()) }
+
+// measureHistory updates the space in use from the view that retention has just used.
 func (w *Worker) measureHistory(ctx context.Context) {
-	if w.cfg.Survey == nil {
-		return
-	}
-	seen, _ := w.cfg.Survey.Since(ctx, time.Now().Add(-w.maintainPause())) // retention has already reported a failure
-	if d, listed := seen.Datasets[w.l.dataset()]; listed {
+	seen, err := w.cfg.Inventory.Datasets(ctx, w.maintainPause(), w.top())
+	if d := seen.Replica(w.l.replica, w.l.dataset()); err == nil && d != nil { // retention has already reported a failure
 		w.s.f.ds.SnapshotsUsed = d.SnapshotsUsed
-		if seen.Begun.After(w.measured) {
+		if seen.Begun.After(w.size.at) {
 			w.s.f.ds.Used = d.Used
 		}
 	}
 }
 
-// runRetention runs retention. Unless snapshots have piled up, it first updates the worker's state
-// from the pool's survey, which all replicas share, and lists this dataset separately only if there is
-// something to remove.
+// runRetention runs retention. Unless snapshots have piled up, it first updates the worker's state from the
+// inventory, and lists this dataset separately only if there is something to remove.
 func (w *Worker) runRetention(ctx context.Context, pile bool) error {
-	if w.cfg.Survey == nil || pile {
+	if pile {
 		return w.prune(ctx)
 	}
-	seen, err := w.cfg.Survey.Since(ctx, time.Now().Add(-w.maintainPause()/2))
+	versions, err := w.cfg.Inventory.Versions(ctx, w.maintainPause()/2, w.top())
 	if err != nil {
-		return err
+		return fmt.Errorf("list snapshots of pool: %w", err)
 	}
-	versions, listed := seen.Versions[w.l.dataset()]
-	if _, own := seen.Datasets[w.l.dataset()]; !listed && len(w.s.f.versions) > 0 || w.s.inPlace() && !own {
-		w.Look() // the dataset was destroyed or renamed outside tarn
+	seen, err := w.cfg.Inventory.Datasets(ctx, w.maintainPause()/2, w.top())
+	if err != nil {
+		return fmt.Errorf("list datasets: %w", err)
+	}
+	d := seen.Replica(w.l.replica, w.l.dataset())
+	if d == nil {
+		w.Look() // the dataset was destroyed or renamed outside tarn, or is newer than the view
 		return nil
 	}
-	w.s.below = seen.Below[w.l.dataset()]
-	if d, listed := seen.Datasets[w.l.dataset()]; listed && (w.applySurvey(seen.Asked, versions) || w.remounted(d.Mounted, seen.Begun) || w.differs(d, seen.Begun)) {
+	w.s.below = seen.Child(d.Name)
+	if w.applyListing(versions.Asked, versions.Of[d.Name]) || w.remounted(d.Mounted, seen.Begun) || w.differs(*d, seen.Begun) {
 		w.Look()
 	}
 	found, idle, err := w.pruner.Idle(ctx, w.s.a, seen)
@@ -111,9 +133,9 @@ func (w *Worker) remounted(mounted bool, begun time.Time) bool {
 	return w.s.f.ds != nil && w.s.f.ds.Mounted != mounted && begun.After(w.s.mountedAt)
 }
 
-// applySurvey stores a listing in the catalog, and reports whether the newest snapshot differs from the
+// applyListing stores a listing in the catalog, and reports whether the newest snapshot differs from the
 // one in the worker's facts although no pull is running.
-func (w *Worker) applySurvey(asked catalog.Moment, versions zfs.History) bool {
+func (w *Worker) applyListing(asked catalog.Moment, versions zfs.History) bool {
 	w.catalog.Put(asked, versions)
 	return !w.s.pulling && w.catalog.Versions().Newest().GUID != w.s.f.versions.Newest().GUID
 }
@@ -126,7 +148,7 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 		return false
 	}
 	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) || d.Quota != ds.Quota || d.RefQuota != ds.RefQuota ||
-		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || marksOf(d) != w.s.f.marks
+		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks
 }
 
 // prune updates the holds and destroys the snapshots that retention does not keep.
@@ -150,20 +172,20 @@ func (w *Worker) prune(ctx context.Context) error {
 // reportRetention passes the outcome of retention to the hooks.
 func (w *Worker) reportRetention(o retention.Outcome) {
 	if !o.Retained.At.IsZero() {
-		w.waiting = o.Retained.Waiting
-		w.hooks.Holds(w.cfg.ReplicaID, o.Holds)
-		w.hooks.Retained(w.cfg.ReplicaID, o.Retained)
+		w.upkeep.waiting = o.Retained.Waiting
+		w.cfg.Hooks.Holds(w.cfg.ReplicaID, o.Holds)
+		w.cfg.Hooks.Retained(w.cfg.ReplicaID, o.Retained)
 	}
-	w.hooks.StaleHolds(o.Unknown)
+	w.cfg.Hooks.StaleHolds(o.Unknown)
 	side := "target"
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 		side = "source"
 	}
 	for _, reason := range o.Refused {
-		w.hooks.PruneFailed(side, reason)
+		w.cfg.Hooks.PruneFailed(side, reason)
 	}
 	if o.Destroyed > 0 {
-		w.hooks.Pruned(side, o.Destroyed)
+		w.cfg.Hooks.Pruned(side, o.Destroyed)
 	}
 }
 

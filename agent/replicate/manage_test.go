@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/adoption"
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
 	"tarn/internal/testenv"
@@ -255,10 +257,10 @@ func TestTakeoverObstacles(t *testing.T) {
 }
 
 func TestTakeoverChecksTheSize(t *testing.T) {
-	s := stateFor(tarnv1.Role_ROLE_ACTIVE, 1, marks{}, func(s *state) {
+	s := stateFor(tarnv1.Role_ROLE_ACTIVE, 1, inventory.Marks{}, func(s *state) {
 		s.l = layout{pool: testPool, base: testBase, replica: "r"}
 		s.a.ManagedFrom, s.a.SizeGib = foreignName, 2
-		s.f = facts{former: &former{ds: zfs.Dataset{Name: foreignName, Used: 2*gib + 1}}}
+		s.f = facts{former: &adoption.Candidate{Dataset: zfs.Dataset{Name: foreignName, Used: 2*gib + 1}}}
 	})
 	if got := step(s); got.kind != doRefuse || !strings.Contains(got.err.Error(), "uses 3 GiB") {
 		t.Errorf("a share smaller than its data: %v", got)
@@ -267,10 +269,10 @@ func TestTakeoverChecksTheSize(t *testing.T) {
 	if got := step(s); got.kind != doRecord {
 		t.Errorf("a share as large as its data: %v", got)
 	}
-	if got := foundSize(&zfs.Dataset{Used: 1}); got != 1 {
+	if got := adoption.SizeGiB(&zfs.Dataset{Used: 1}); got != 1 {
 		t.Errorf("an almost empty dataset counts %d GiB", got)
 	}
-	if got := foundSize(&zfs.Dataset{Used: 3 * gib, Quota: 4*gib - 1}); got != 4 {
+	if got := adoption.SizeGiB(&zfs.Dataset{Used: 3 * gib, Quota: 4*gib - 1}); got != 4 {
 		t.Errorf("a dataset with a quota counts %d GiB", got)
 	}
 }
@@ -280,25 +282,27 @@ func TestUnfit(t *testing.T) {
 	for _, c := range []struct {
 		what string
 		says string
-		edit func(*state, *former)
+		edit func(*state, *adoption.Candidate)
 	}{
-		{"fit", "", func(*state, *former) {}},
-		{"volume", "no file system", func(_ *state, f *former) { f.volume = true }},
-		{"volume below", "a volume for one", func(_ *state, f *former) { f.below = "a volume" }},
-		{"half received", "zfs receive -A", func(_ *state, f *former) { f.ds.ResumeToken = "t" }},
-		{"the base's parent", "adopt one that does not", func(_ *state, f *former) { f.ds.Name = "p/up" }},
-		{"encrypted", "tarn:encryption", func(_ *state, f *former) { f.keyRoot = "p/data" }},
-		{"not encrypted", "not encrypted", func(s *state, _ *former) { s.a.Encrypted = true }},
-		{"another's key", "zfs change-key", func(s *state, f *former) { s.a.Encrypted, f.keyRoot = true, "p" }},
-		{"locked", "zfs load-key", func(s *state, f *former) { s.a.Encrypted, f.keyRoot, f.locked = true, "p/data", true }},
-		{"a locked copy", "", func(s *state, f *former) {
-			s.a.Encrypted, f.keyRoot, f.locked, s.a.Role = true, "p/data", true, tarnv1.Role_ROLE_SECONDARY
+		{"fit", "", func(*state, *adoption.Candidate) {}},
+		{"volume", "no file system", func(_ *state, f *adoption.Candidate) { f.Volume = true }},
+		{"volume below", "a volume for one", func(_ *state, f *adoption.Candidate) { f.Below = "a volume" }},
+		{"half received", "zfs receive -A", func(_ *state, f *adoption.Candidate) { f.ResumeToken = "t" }},
+		{"the base's parent", "adopt one that does not", func(_ *state, f *adoption.Candidate) { f.Name = "p/up" }},
+		{"encrypted", "tarn:encryption", func(_ *state, f *adoption.Candidate) { f.EncryptionRoot = "p/data" }},
+		{"not encrypted", "not encrypted", func(s *state, _ *adoption.Candidate) { s.a.Encrypted = true }},
+		{"another's key", "zfs change-key", func(s *state, f *adoption.Candidate) { s.a.Encrypted, f.EncryptionRoot = true, "p" }},
+		{"locked", "zfs load-key", func(s *state, f *adoption.Candidate) {
+			s.a.Encrypted, f.EncryptionRoot, f.Encrypted = true, "p/data", true
+		}},
+		{"a locked copy", "", func(s *state, f *adoption.Candidate) {
+			s.a.Encrypted, f.EncryptionRoot, f.Encrypted, s.a.Role = true, "p/data", true, tarnv1.Role_ROLE_SECONDARY
 		}},
 	} {
 		s := takeoverState(tarnv1.Role_ROLE_ACTIVE, nil)
 		s.l.base = "up/tarn"
 		c.edit(s, s.f.former)
-		if got := s.adoptionObstacle().Error(); got != c.says && (c.says == "" || !strings.Contains(got, c.says)) {
+		if got := s.terms().Check(s.f.former).Error(); got != c.says && (c.says == "" || !strings.Contains(got, c.says)) {
 			t.Errorf("%s: %q, want %q", c.what, got, c.says)
 		}
 	}
@@ -445,7 +449,7 @@ func foresees(t *testing.T, on maker) {
 	h, ctx := c.hosts[0], t.Context()
 	h.foreign(foreignName)
 	before := h.portrait(foreignName)
-	f, err := Foresee(ctx, Config{Engine: h.fs, Pool: h.pool, Base: testBase}, &tarnv1.ManageQuestion{Dataset: foreignName})
+	f, err := (adoption.Host{Engine: h.fs, Base: h.root()}).Foresee(ctx, &tarnv1.ManageQuestion{Dataset: foreignName})
 	if err != nil || f.GetObstacle() != "" || f.GetSizeGib() != 3 || !f.GetMounted() || f.GetSnapshots() != 3 ||
 		f.GetNewestSnapshot() != "daily-2" || len(f.GetGuids()) != 3 || f.GetRenamedBelow() != testRoot {
 		t.Errorf("foresaw %v, %v", f, err)
@@ -460,7 +464,7 @@ func foresees(t *testing.T, on maker) {
 		}
 	}
 	for name, says := range map[string]string{testPool + "/nothing": "does not exist", testPool: "not on pool"} {
-		if f, err := Foresee(ctx, Config{Engine: h.fs, Pool: h.pool, Base: testBase}, &tarnv1.ManageQuestion{Dataset: name}); err != nil || !strings.Contains(f.GetObstacle(), says) {
+		if f, err := (adoption.Host{Engine: h.fs, Base: h.root()}).Foresee(ctx, &tarnv1.ManageQuestion{Dataset: name}); err != nil || !strings.Contains(f.GetObstacle(), says) {
 			t.Errorf("%s: foresaw %v, %v", name, f, err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/zfs"
@@ -31,7 +32,7 @@ func TestMarksAreAllListed(t *testing.T) {
 		return true
 	})
 	slices.Sort(want)
-	if got := slices.Sorted(slices.Values(Marks())); !slices.Equal(got, want) {
+	if got := slices.Sorted(slices.Values(inventory.UserProperties())); !slices.Equal(got, want) {
 		t.Errorf("Marks has %v, want %v", got, want)
 	}
 }

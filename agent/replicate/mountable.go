@@ -48,7 +48,7 @@ func (w *Worker) keepPath(ctx context.Context) error {
 		unsupported := errors.Is(err, zfs.ErrUnsupported) // the dataset then keeps the path derived from its name
 		w.s.pathTried = err == nil || unsupported
 		if !unsupported || w.s.f.ds.Mountpoint != "" {
-			return ignore(err, zfs.ErrUnsupported)
+			return zfs.Ignore(err, zfs.ErrUnsupported)
 		}
 	}
 	if err := e.Inherit(ctx, name, zfs.PropMountpoint); err != nil {

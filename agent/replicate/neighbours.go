@@ -7,23 +7,33 @@ import (
 	"time"
 
 	"tarn/agent/cadence"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
+// subscription follows the heads of a source.
+type subscription struct {
+	follow *stream.Following
+	source string // identifies the source and its epoch
+	// rollCall is the source's last request for this replica's snapshots, and answers is true until a pull for it is due.
+	rollCall uint64
+	answers  bool
+}
+
 // tracked returns the replica's entry for the snapshot cadence. ok is false while the replica must not
 // be snapshotted, because it is not active or its marks do not say so yet.
 func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	a, f := w.s.a, &w.s.f
-	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.role != rolePrimary || f.marks.epoch != a.GetEpoch() || w.leftAlone() || a.GetPaused() {
+	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.Role != inventory.RolePrimary || f.marks.Epoch != a.GetEpoch() || w.leftAlone() || a.GetPaused() {
 		return cadence.Tracked{}, false
 	}
 	t = cadence.Tracked{
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
-		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.renewals, InPlace: w.s.inPlace(),
+		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.key.renewals, InPlace: w.s.inPlace(),
 	}
 	if slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
 		t.Group = a.GetGroupId()
@@ -116,14 +126,14 @@ func (w *Worker) publishFinal() {
 func (w *Worker) followSource() {
 	src := w.s.a.GetSource()
 	key := fmt.Sprintf("%s %s %s %d", src.GetHostId(), src.GetAddress(), src.GetReplicaId(), w.s.a.GetEpoch())
-	if w.follow == nil || w.source != key {
+	if w.feed.follow == nil || w.feed.source != key {
 		w.unfollow()
-		w.follow, w.source = w.cfg.Feed.Follow(src, w.poke), key
+		w.feed.follow, w.feed.source = w.cfg.Feed.Follow(src, w.poke), key
 		w.mu.Lock()
-		w.view.follow = w.follow
+		w.view.follow = w.feed.follow
 		w.mu.Unlock()
 	}
-	seen, ok := w.follow.Seen()
+	seen, ok := w.feed.follow.Seen()
 	if !ok || seen.Epoch != w.s.a.GetEpoch() {
 		return
 	}
@@ -131,8 +141,8 @@ func (w *Worker) followSource() {
 		w.resync.servedBy(seen.GUID)
 	}
 	w.s.props.hear(seen.Properties)
-	if seen.RollCall != w.rollCall { // the answer is a pull, after the snapshots have been listed anew
-		w.rollCall, w.answers = seen.RollCall, true
+	if seen.RollCall != w.feed.rollCall { // the answer is a pull, after the snapshots have been listed anew
+		w.feed.rollCall, w.feed.answers = seen.RollCall, true
 		w.Look()
 	}
 	if seen.GUID != w.s.news {

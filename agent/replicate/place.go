@@ -1,19 +1,17 @@
 package replicate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"path"
-	"slices"
 	"strings"
 	"time"
 
+	"tarn/agent/adoption"
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -48,44 +46,14 @@ type placement struct {
 	arrived bool
 }
 
-// PlacedBy returns the ID of the replica that d is in place for the agent with the given base dataset,
-// or "".
-func PlacedBy(d zfs.Dataset, root string) string {
-	if base := d.Local(naming.MarkPlace); base == "" || base != path.Base(root) || strings.HasPrefix(d.Name, root+"/") || marksOf(d).role == "" ||
-		strings.HasPrefix(marksOf(d).replica, naming.ReleasedPrefix) {
-		return ""
-	}
-	return marksOf(d).replica
-}
-
-// Locate returns the name of the dataset of a replica in place that was last known as name, or "" if the
-// pool has none. If the pool cannot be listed, it returns name.
-func Locate(ctx context.Context, e Datasets, replica, name string) string {
-	pool, _, _ := strings.Cut(name, "/")
-	for _, root := range []string{name, pool} {
-		list, err := e.Datasets(ctx, root)
-		for _, d := range list {
-			if PlacedBy(d, path.Join(pool, d.Local(naming.MarkPlace))) == replica {
-				return d.Name
-			}
-		}
-		if err != nil && (root == pool || !errors.Is(err, zfs.ErrNotExist)) {
-			break
-		} else if root == pool {
-			return ""
-		}
-	}
-	return name
-}
-
 func (s *state) inPlace() bool { return s.l.place != "" }
 
 // adoptionPending reports whether d, the dataset under the replica's name, has yet to be adopted in place.
 // Until then it is not the replica's, and only a release may undo the first marks.
 func (s *state) adoptionPending(d zfs.Dataset) bool {
-	m := marksOf(d)
+	m := inventory.MarksOf(d)
 	return s.inPlace() && s.a.GetManagedFrom() != "" && !s.a.GetEstablished() && s.a.GetRole() != tarnv1.Role_ROLE_RELEASING &&
-		(m.replica != s.l.replica || m.role == "" || d.Local(naming.MarkPlace) == "")
+		(m.Replica != s.l.replica || m.Role == "" || d.Local(naming.MarkPlace) == "")
 }
 
 // placed returns the dataset under the replica's name, adopted or not, or a zero Dataset.
@@ -94,18 +62,12 @@ func (s *state) placed() zfs.Dataset {
 	case s.f.ds != nil:
 		return *s.f.ds
 	case s.f.former != nil:
-		return s.f.former.ds
+		return s.f.former.Dataset
 	}
 	return zfs.Dataset{}
 }
 
-// wantedPath returns the path to claim: the share's, or a default one for a dataset without a mountpoint.
-func (s *state) wantedPath() string {
-	if d := s.placed(); s.a.GetPath() == "" && d.Name != "" && (d.Mountpoint == "" || d.Mountpoint == "/"+d.Name) {
-		return "/" + d.Name
-	}
-	return s.a.GetPath()
-}
+func (s *state) wantedPath() string { return adoption.PathFor(s.placed(), s.a.GetPath()) }
 
 func (s *state) unclaimed() bool { return s.inPlace() && !s.place.granted }
 
@@ -142,9 +104,6 @@ func (w *Worker) claim(ctx context.Context) error {
 func (s *state) offPath() bool {
 	return s.place.path != "" && s.f.ds.Mountpoint != s.place.path && !s.pathTried
 }
-
-// legacyMount reports whether the dataset is mounted with mountpoint=legacy.
-func legacyMount(d zfs.Dataset) bool { return d.Mounted && d.Mountpoint == "" }
 
 // leaveLegacy gives a dataset that is mounted with mountpoint=legacy the granted mountpoint. ZFS remounts it.
 func (w *Worker) leaveLegacy(ctx context.Context) error {
@@ -201,23 +160,4 @@ func (w *Worker) finish(ctx context.Context) error {
 	}
 	w.s.gone = err == nil
 	return err
-}
-
-// PathOf returns the path at which all replicas of a dataset would be mounted if it were adopted in place.
-func PathOf(d zfs.Dataset) string {
-	if at := zfs.MountedAt(d.Name); legacyMount(d) && len(at) > 0 {
-		return at[0]
-	}
-	return cmp.Or(d.Mountpoint, "/"+d.Name)
-}
-
-// mountsAtBoot reports whether the text of an fstab(5) mounts the dataset without being asked.
-func mountsAtBoot(fstab, dataset string) bool {
-	for line := range strings.Lines(fstab) {
-		fields := append(strings.Fields(line), "", "", "", "")
-		if mounts.Unescape(fields[0]) == dataset && !slices.Contains(strings.Split(fields[3], ","), noauto) {
-			return true
-		}
-	}
-	return false
 }

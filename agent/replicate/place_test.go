@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/internal/testenv"
@@ -72,7 +73,7 @@ func TestAdoptionInPlaceNeedsNoUnmount(t *testing.T) {
 	}
 	a.lease.set(1)
 	c.until("writable", func() bool { return a.report().GetWritable() })
-	if d := a.peek(); d.CanMount != noauto || PlacedBy(d, a.root()) != a.replica || PlacedBy(d, testPool+"/other") != "" {
+	if d := a.peek(); d.CanMount != noauto || inventory.PlacedBy(d, a.root()) != a.replica || inventory.PlacedBy(d, testPool+"/other") != "" {
 		t.Errorf("the dataset is %+v", d)
 	}
 	a.lease.set(0)
@@ -123,7 +124,7 @@ func divergedInPlace(t *testing.T, shared, at string) {
 	if got, _ := a.fs.Read(aside.Name); got != threeDays+"never sent\n" || aside.Mountpoint == at || a.heard("full") > 0 {
 		testenv.Broken(t, "%q is aside at %s, after the steps %v", got, aside.Mountpoint, a.steps)
 	}
-	if d := a.peek(); d.Mountpoint != at || PlacedBy(d, a.root()) != a.replica {
+	if d := a.peek(); d.Mountpoint != at || inventory.PlacedBy(d, a.root()) != a.replica {
 		t.Errorf("the replica is %+v", d)
 	}
 }
@@ -159,7 +160,7 @@ func TestRenamedInPlaceIsFollowed(t *testing.T) {
 	c.must(errors.Join(a.fs.Unmount(t.Context(), foreignName, false), a.fs.Rename(t.Context(), foreignName, testPool+"/new name")))
 	a.foreign(foreignName)
 	other := a.portrait(foreignName)
-	if name := Locate(t.Context(), a.fs, a.replica, foreignName); name != testPool+"/new name" || Locate(t.Context(), a.fs, "none", foreignName) != "" {
+	if name := inventory.Locate(t.Context(), a.fs, a.replica, foreignName); name != testPool+"/new name" || inventory.Locate(t.Context(), a.fs, "none", foreignName) != "" {
 		t.Errorf("the dead-man would fence %q", name)
 	}
 	a.start()
@@ -187,13 +188,13 @@ func TestSwappedNameIsFollowedAfterAMissedSearch(t *testing.T) {
 	established.Established = true
 	a.assign(established)
 	a.kill()
-	hidden := a.root() + "/" + stagingDir + "/hidden"
+	hidden := a.root() + "/" + inventory.StagingDir + "/hidden"
 	_ = a.fs.Create(t.Context(), path.Dir(hidden), nil, true) // it may exist
 	c.must(errors.Join(a.fs.Unmount(t.Context(), foreignName, false), a.fs.Rename(t.Context(), foreignName, hidden)))
 	a.start()
 	c.until("it is missing", func() bool { return a.report().GetError() != nil })
-	other := marks{share: "other", replica: "other", role: rolePrimary, epoch: 1}
-	c.must(errors.Join(a.fs.Rename(t.Context(), hidden, testPool+"/swapped"), a.fs.Create(t.Context(), foreignName, other.properties(), false)))
+	other := inventory.Marks{Share: "other", Replica: "other", Role: inventory.RolePrimary, Epoch: 1}
+	c.must(errors.Join(a.fs.Rename(t.Context(), hidden, testPool+"/swapped"), a.fs.Create(t.Context(), foreignName, other.Properties(), false)))
 	c.until("the new name is reported", func() bool { return a.report().GetMovedTo().GetDataset() == testPool+"/swapped" })
 }
 
@@ -320,13 +321,4 @@ func TestInPlaceOnZFS(t *testing.T) {
 		}
 		return err == nil
 	})
-}
-
-func TestMountsAtBoot(t *testing.T) {
-	const fstab = "# tank/old /old zfs defaults\ntank/a /a zfs defaults 0 0\r\ntank/b /b zfs ro,noauto 0 0\ntank/c\\040d /c zfs\n\n"
-	for dataset, want := range map[string]bool{"tank/a": true, "tank/b": false, "tank/c d": true, "tank/old": false, "tank": false} {
-		if got := mountsAtBoot(fstab, dataset); got != want {
-			t.Errorf("%s: %v", dataset, got)
-		}
-	}
 }

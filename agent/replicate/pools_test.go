@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/inventory"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
@@ -53,7 +54,7 @@ func (p *poolStorage) seal(keyFile string) bool {
 // onPools makes a host on a real pool of its own.
 func onPools(t *testing.T, _ int) testStorage {
 	pool := realzfs.NewPool(t, 512)
-	h, err := zfs.New(zfs.Config{Pools: []string{pool.Name}, UserProperties: Marks()})
+	h, err := zfs.New(zfs.Config{Pools: []string{pool.Name}, UserProperties: inventory.UserProperties()})
 	if err != nil {
 		t.Fatal(err)
 	}

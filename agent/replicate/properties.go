@@ -1,9 +1,9 @@
 package replicate
 
 import (
-	"errors"
 	"strconv"
 
+	"tarn/agent/inventory"
 	"tarn/zfs"
 )
 
@@ -13,13 +13,6 @@ const (
 	off    = "off"
 	noauto = "noauto"
 	none   = "none"
-)
-
-const (
-	// propChildren is the space used by all child datasets, including volumes.
-	propChildren  = "usedbychildren"
-	propKeyRoot   = "encryptionroot"
-	propKeyStatus = "keystatus"
 )
 
 // unlimited returns the properties that remove all quotas. Its counterpart limited sets only refquota,
@@ -35,25 +28,11 @@ func limited(size int64) map[string]string {
 
 // restingProps returns the marks m together with readonly=on and canmount=noauto. Every dataset starts with
 // these, so that a booting host serves no writes.
-func restingProps(m marks) map[string]string {
-	props := m.properties()
+func restingProps(m inventory.Marks) map[string]string {
+	props := m.Properties()
 	props[zfs.PropReadOnly], props[zfs.PropCanMount] = on, noauto
 	return props
 }
 
 // gib is one GiB in bytes.
 const gib = int64(1) << 30
-
-func ceilGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
-
-// foundSize returns the size in GiB for an adopted share without a requested size: the largest of the
-// dataset's quota, refquota and used space, and at least 1.
-func foundSize(d *zfs.Dataset) int64 { return max(1, ceilGiB(max(d.Quota, d.RefQuota, d.Used))) }
-
-// ignore returns nil if err is of the given class, and err otherwise. It makes operations idempotent.
-func ignore(err, class error) error {
-	if errors.Is(err, class) {
-		return nil
-	}
-	return err
-}

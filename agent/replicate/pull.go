@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/catalog"
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/agent/stream"
@@ -23,7 +24,7 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	target := w.l.dataset()
 	if staging {
 		target = w.l.staging()
-		if err := home.CreateParent(ctx, w.cfg.Engine, w.l.root()+"/"+stagingDir); err != nil {
+		if err := home.CreateParent(ctx, w.cfg.Engine, w.l.root()+"/"+inventory.StagingDir); err != nil {
 			return fmt.Errorf("make staging area: %w", err)
 		}
 	}
@@ -164,7 +165,7 @@ func (w *Worker) receive(ctx context.Context, job pullJob, r pullResult, p *stre
 	p.SetRate(w.assigned.GetOptions().GetRateLimit()) // it may have changed since the request
 	w.mu.Unlock()
 	// Count bytes as they arrive, so that the rate of a long stream is visible while it runs.
-	p.Moved = func(n int) { w.hooks.Bytes(w.cfg.ShareID, w.cfg.ReplicaID, int64(n)) }
+	p.Moved = func(n int) { w.cfg.Hooks.Bytes(w.cfg.ShareID, w.cfg.ReplicaID, int64(n)) }
 	received := time.Now()
 	err := w.cfg.Engine.Receive(ctx, req, p)
 	sent := finish(p, err)
@@ -278,11 +279,11 @@ func (w *Worker) stopPull() {
 }
 
 func (w *Worker) unfollow() {
-	if w.follow == nil {
+	if w.feed.follow == nil {
 		return
 	}
-	w.follow.Stop()
-	w.follow, w.source = nil, ""
+	w.feed.follow.Stop()
+	w.feed.follow, w.feed.source = nil, ""
 	w.mu.Lock()
 	w.view.follow = nil
 	w.mu.Unlock()
@@ -291,11 +292,11 @@ func (w *Worker) unfollow() {
 // abort discards a partial receive and passes its size to Hooks.Discarded.
 func (w *Worker) abort(ctx context.Context, d *zfs.Dataset, reason string) error {
 	info, known := w.cfg.Engine.DecodeToken(ctx, d.ResumeToken)
-	if err := ignore(w.cfg.Engine.AbortReceive(ctx, d.Name), zfs.ErrNotResumable); err != nil {
+	if err := zfs.Ignore(w.cfg.Engine.AbortReceive(ctx, d.Name), zfs.ErrNotResumable); err != nil {
 		return err
 	}
 	if known == nil {
-		w.hooks.Discarded(reason, info.Bytes)
+		w.cfg.Hooks.Discarded(reason, info.Bytes)
 	}
 	return nil
 }

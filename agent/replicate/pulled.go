@@ -52,10 +52,10 @@ func (w *Worker) handlePull(r pullResult) {
 // may have grown by an eighth.
 func (w *Worker) noteArrival(r pullResult) {
 	if w.unfit = 0; r.step.Skipped != nil {
-		w.early.add(r.step.Skipped.Oldest, r.step.Skipped.Newest).Skipped += int32(r.step.Skipped.Count)
+		w.upkeep.early.add(r.step.Skipped.Oldest, r.step.Skipped.Newest).Skipped += int32(r.step.Skipped.Count)
 		w.log.Warn("states were skipped, since only a newer one fits", "count", r.step.Skipped.Count, "received", r.step.ToName)
 	}
-	if w.unmeasured += r.bytes; w.s.f.ds != nil && w.unmeasured > max(1<<20, w.s.f.ds.Used/8) && r.step.Behind <= 1 {
+	if w.size.since += r.bytes; w.s.f.ds != nil && w.size.since > max(1<<20, w.s.f.ds.Used/8) && r.step.Behind <= 1 {
 		w.stale = true
 	}
 }
@@ -112,7 +112,7 @@ func (w *Worker) countStep(r pullResult) {
 	if r.err != nil {
 		result = "retry"
 	}
-	w.hooks.Step(w.cfg.ShareID, w.cfg.ReplicaID, kind, result)
+	w.cfg.Hooks.Step(w.cfg.ShareID, w.cfg.ReplicaID, kind, result)
 }
 
 // pullFailed records a failed pull. The first retry is immediate if prepareRetry expects it to succeed;

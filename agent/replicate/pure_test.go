@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/adoption"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -45,15 +47,15 @@ func TestLagClock(t *testing.T) {
 }
 
 // stateFor has a dataset with the replica's own marks.
-func stateFor(role tarnv1.Role, epoch uint64, m marks, change func(*state)) *state {
+func stateFor(role tarnv1.Role, epoch uint64, m inventory.Marks, change func(*state)) *state {
 	s := &state{
 		a:       &tarnv1.Assignment{ReplicaId: "r", ShareId: "s", Role: role, Epoch: epoch, OpId: "op", Source: &tarnv1.Source{ReplicaId: "src"}},
 		backoff: func(kind) bool { return false }, export: &exportState{},
 	}
-	m.share, m.replica = "s", "r"
+	m.Share, m.Replica = "s", "r"
 	s.f = facts{ds: &zfs.Dataset{ReadOnly: true, Mountpoint: "/p/r"}, marks: m, versions: []zfs.Version{version(1, "tarn.s.1.1", 0)}}
 	s.heldLast, s.released, s.opened, s.props.own = 1, true, true, zfs.Properties{}
-	if m.role == roleReplica {
+	if m.Role == inventory.RoleReplica {
 		s.f.received = retention.Always
 	}
 	if change != nil {
@@ -64,10 +66,10 @@ func stateFor(role tarnv1.Role, epoch uint64, m marks, change func(*state)) *sta
 
 // takeoverState has a dataset under its former name and none under the replica's.
 func takeoverState(role tarnv1.Role, change func(*state)) *state {
-	s := stateFor(role, 1, marks{}, nil)
+	s := stateFor(role, 1, inventory.Marks{}, nil)
 	s.l = layout{pool: "p", base: "tarn", replica: "r"}
 	s.a.ManagedFrom = "p/data"
-	s.f = facts{former: &former{ds: zfs.Dataset{Name: "p/data", Mountpoint: "/p/data", User: map[string]zfs.Property{}}}}
+	s.f = facts{former: &adoption.Candidate{Dataset: zfs.Dataset{Name: "p/data", Mountpoint: "/p/data", User: map[string]zfs.Property{}}}}
 	if change != nil {
 		change(s)
 	}
@@ -76,14 +78,14 @@ func takeoverState(role tarnv1.Role, change func(*state)) *state {
 
 // record notes on the dataset whose it is to become.
 func (s *state) record() {
-	s.f.former.marks = marks{share: "s", replica: "r"}
-	s.f.former.ds.User[naming.MarkWas] = zfs.Property{Value: "path=", Source: zfs.SourceLocal}
+	s.f.former.Marks = inventory.Marks{Share: "s", Replica: "r"}
+	s.f.former.User[naming.MarkWas] = zfs.Property{Value: "path=", Source: zfs.SourceLocal}
 }
 
 func TestStep(t *testing.T) {
 	releasing := tarnv1.Role_ROLE_RELEASING
 	active, secondary, fenced, deleting := tarnv1.Role_ROLE_ACTIVE, tarnv1.Role_ROLE_SECONDARY, tarnv1.Role_ROLE_FENCED, tarnv1.Role_ROLE_DELETING
-	primary, replica := marks{role: rolePrimary, epoch: 3}, marks{role: roleReplica, epoch: 3}
+	primary, replica := inventory.Marks{Role: inventory.RolePrimary, Epoch: 3}, inventory.Marks{Role: inventory.RoleReplica, Epoch: 3}
 	for _, c := range []struct {
 		name string
 		s    *state
@@ -92,7 +94,7 @@ func TestStep(t *testing.T) {
 		{"missing dataset of a new share", stateFor(active, 1, primary, func(s *state) { s.f = facts{} }), doCreate},
 		{"missing dataset of an old share", stateFor(active, 1, primary, func(s *state) { s.f = facts{}; s.a.Established = true }), doRefuse},
 		{"missing dataset after a promotion", stateFor(active, 2, primary, func(s *state) { s.f = facts{} }), doRefuse},
-		{"somebody's dataset", stateFor(active, 3, primary, func(s *state) { s.f.marks.share = "other" }), doRefuse},
+		{"somebody's dataset", stateFor(active, 3, primary, func(s *state) { s.f.marks.Share = "other" }), doRefuse},
 		{"later epoch on disk", stateFor(active, 2, primary, nil), doRefuse},
 		{"no lease: nothing to do at rest", stateFor(active, 3, primary, nil), doIdle},
 		{"no lease: unexport first", stateFor(active, 3, primary, func(s *state) { s.export.active = true; s.f.ds.Mounted = true }), doUnexport},
@@ -135,12 +137,12 @@ func TestStep(t *testing.T) {
 		{"a replica has no log", stateFor(secondary, 4, replica, func(s *state) { s.opened = false }), doMark},
 		{"former owner: clean", stateFor(secondary, 4, primary, nil), doMark},
 		{"diverged: recorded before anything moves", stateFor(secondary, 3, replica, func(s *state) { g := zfs.GUID(1); s.diverged = &g }), doMark},
-		{"rebase recorded: put aside", stateFor(secondary, 3, marks{role: roleReplica, epoch: 3, op: rebasePrefix + "1"}, nil), doPutAside},
+		{"rebase recorded: put aside", stateFor(secondary, 3, inventory.Marks{Role: inventory.RoleReplica, Epoch: 3, Op: inventory.RebasePrefix + "1"}, nil), doPutAside},
 		{"put aside: clone", stateFor(secondary, 3, replica, func(s *state) {
-			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{naming.MarkOp: {Value: rebasePrefix + "1", Source: zfs.SourceLocal}}}}
+			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{naming.MarkOp: {Value: inventory.RebasePrefix + "1", Source: zfs.SourceLocal}}}}
 		}), doRebase},
 		{"a mark that was received is no record", stateFor(secondary, 3, replica, func(s *state) {
-			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{naming.MarkOp: {Value: rebasePrefix + "1", Source: zfs.SourceReceived}}}}
+			s.f = facts{moved: &zfs.Dataset{Name: "p/x", User: map[string]zfs.Property{naming.MarkOp: {Value: inventory.RebasePrefix + "1", Source: zfs.SourceReceived}}}}
 		}), doFinishAside},
 		{"cloned: promote", stateFor(secondary, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"}; s.f.ds.Origin = "p/x@c" }), doPromote},
 		{"promoted: record", stateFor(secondary, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"} }), doFinishAside},
@@ -164,7 +166,7 @@ func TestStep(t *testing.T) {
 		{"demotion: raise the floor", stateFor(fenced, 3, primary, func(s *state) { s.f.versions[0].Name = "tarn-final-3" }), doMark},
 		{"seal: abort first", stateFor(fenced, 3, replica, func(s *state) { s.a.Seal = true; s.f.ds.ResumeToken = "t" }), doAbort},
 		{"seal: raise the floor", stateFor(fenced, 3, replica, func(s *state) { s.a.Seal = true }), doMark},
-		{"another promotion's floor", stateFor(fenced, 3, marks{role: roleFenced, epoch: 4, op: "other"}, nil), doRefuse},
+		{"another promotion's floor", stateFor(fenced, 3, inventory.Marks{Role: inventory.RoleFenced, Epoch: 4, Op: "other"}, nil), doRefuse},
 		{"removal: snapshots", stateFor(deleting, 3, replica, nil), doDropSnapshots},
 		{"removal: dataset", stateFor(deleting, 3, replica, func(s *state) { s.f.versions = nil }), doDestroy},
 		{"removal: staging", stateFor(deleting, 3, replica, func(s *state) { s.f = facts{staging: &zfs.Dataset{}} }), doDropStaging},
@@ -173,14 +175,14 @@ func TestStep(t *testing.T) {
 		{"takeover: a copy is compared before anything", takeoverState(secondary, nil), doCompare},
 		{"takeover: a copy with nothing in common", takeoverState(secondary, func(s *state) { s.unrelated = true }), doRefuse},
 		{"takeover: compared", takeoverState(secondary, func(s *state) { s.compared = true }), doRecord},
-		{"takeover: out of reach", takeoverState(active, func(s *state) { s.record(); s.f.former.ds.Mounted, s.formerFree = true, true }), doFree},
-		{"takeover: mounted by hand", takeoverState(active, func(s *state) { s.f.former.ds.Mounted, s.f.former.ds.Mountpoint = true, "" }), doRefuse},
+		{"takeover: out of reach", takeoverState(active, func(s *state) { s.record(); s.f.former.Mounted, s.formerFree = true, true }), doFree},
+		{"takeover: mounted by hand", takeoverState(active, func(s *state) { s.f.former.Mounted, s.f.former.Mountpoint = true, "" }), doRefuse},
 		{"takeover: handles may be open", takeoverState(active, (*state).record), doFree},
 		{"takeover: marked and renamed", takeoverState(active, func(s *state) { s.record(); s.formerFree = true }), doAdoptDataset},
 		{"takeover: a missing dataset of an old share is missing", takeoverState(active, func(s *state) { s.a.Established = true }), doRefuse},
 		{"takeover: a received record is none", takeoverState(active, func(s *state) {
 			s.record()
-			s.f.former.ds.User[naming.MarkWas] = zfs.Property{Value: "path=", Source: zfs.SourceReceived}
+			s.f.former.User[naming.MarkWas] = zfs.Property{Value: "path=", Source: zfs.SourceReceived}
 		}), doRecord},
 		{"giving back: out of reach", stateFor(releasing, 3, primary, func(s *state) { s.export = nil }), doUnexport},
 		{"giving back: handles may be open", stateFor(releasing, 3, primary, func(s *state) { s.released = false }), doUnmount},
@@ -188,14 +190,14 @@ func TestStep(t *testing.T) {
 		{"giving back: where it is", stateFor(releasing, 3, primary, func(s *state) { s.untied = true }), doGiveBack},
 		{"giving back: under its name", stateFor(releasing, 3, primary, func(s *state) { s.untied, s.a.ManagedFrom = true, "p/x" }), doGiveBack},
 		{"giving back: the name is taken", stateFor(releasing, 3, primary, func(s *state) {
-			s.untied, s.a.ManagedFrom, s.f.former = true, "p/x", &former{ds: zfs.Dataset{Name: "p/x"}}
+			s.untied, s.a.ManagedFrom, s.f.former = true, "p/x", &adoption.Candidate{Dataset: zfs.Dataset{Name: "p/x"}}
 		}), doRefuse},
 		{"giving back: the parent has gone", stateFor(releasing, 3, primary, func(s *state) { s.untied, s.a.ManagedFrom, s.f.orphan = true, "p/x/y", true }), doRefuse},
 		{"giving back: what it was", takeoverState(releasing, (*state).record), doGiveBack},
-		{"giving back: marks half removed", takeoverState(releasing, func(s *state) { s.f.former.marks.replica = naming.ReleasedPrefix + "r" }), doGiveBack},
+		{"giving back: marks half removed", takeoverState(releasing, func(s *state) { s.f.former.Marks.Replica = naming.ReleasedPrefix + "r" }), doGiveBack},
 		{"giving back: never taken", takeoverState(releasing, nil), doGone},
 		{"giving back: an unfinished rebase first", stateFor(releasing, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"} }), doFinishAside},
-		{"removal: somebody's dataset stays", stateFor(deleting, 3, replica, func(s *state) { s.f.marks.replica = "x" }), doGone},
+		{"removal: somebody's dataset stays", stateFor(deleting, 3, replica, func(s *state) { s.f.marks.Replica = "x" }), doGone},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := step(c.s).kind; got != c.want {
@@ -207,7 +209,7 @@ func TestStep(t *testing.T) {
 
 // TestBarriersHold: while an unmount fails, nothing behind it happens.
 func TestBarriersHold(t *testing.T) {
-	s := stateFor(tarnv1.Role_ROLE_FENCED, 3, marks{role: rolePrimary, epoch: 3}, func(s *state) { s.f.ds.Mounted = true })
+	s := stateFor(tarnv1.Role_ROLE_FENCED, 3, inventory.Marks{Role: inventory.RolePrimary, Epoch: 3}, func(s *state) { s.f.ds.Mounted = true })
 	s.backoff = func(k kind) bool { return k == doUnmount }
 	if got := step(s).kind; got != doIdle {
 		t.Errorf("went on to %s", got)

@@ -5,14 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"tarn/agent/home"
+	"tarn/agent/adoption"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -27,11 +27,11 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 		return f, err
 	}
 	if f.ds != nil {
-		w.seek = w.seek || !w.s.inPlace() || marksOf(*f.ds).replica == l.replica
+		w.seek = w.seek || !w.s.inPlace() || inventory.MarksOf(*f.ds).Replica == l.replica
 		f.astray = w.s.inPlace() && !f.ds.Mounted && len(zfs.MountedAt(f.ds.Name)) > 0
-		f.marks, f.received = marksOf(*f.ds), retention.ParsePeriods(f.ds.Local(naming.MarkReceived))
+		f.marks, f.received = inventory.MarksOf(*f.ds), retention.ParsePeriods(f.ds.Local(naming.MarkReceived))
 		f.earlier, _ = strconv.ParseUint(f.ds.Local(naming.MarkEarlier), 10, 64) // 0 without the mark
-		w.unmeasured, w.measured = 0, time.Now()
+		w.size.since, w.size.at = 0, time.Now()
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil && (w.s.marked(f.marks) || !errors.Is(err, zfs.ErrNotExist)) {
 			return f, err
 		}
@@ -58,9 +58,9 @@ func (w *Worker) readDataset(ctx context.Context, l layout, f *facts) (err error
 		err = w.confirmMissing(ctx, l, f)
 	case w.s.adoptionPending(*f.ds):
 		f.ds = nil
-	case w.s.inPlace() && !w.s.marked(marksOf(*f.ds)):
+	case w.s.inPlace() && !w.s.marked(inventory.MarksOf(*f.ds)):
 		// Two members may have swapped their names, and an earlier search may have missed the dataset while it was renamed.
-		w.seek = w.seek || w.s.a.GetEstablished() && marksOf(*f.ds).replica != ""
+		w.seek = w.seek || w.s.a.GetEstablished() && inventory.MarksOf(*f.ds).Replica != ""
 		if err = w.findRenamed(ctx, l, f); f.away != "" {
 			f.ds = nil
 		}
@@ -131,7 +131,7 @@ type renamedAway struct{ now, name string }
 
 // Error implements error.
 func (r renamedAway) Error() string {
-	if strings.Contains(r.now, "/"+divergentDir+"/") {
+	if strings.Contains(r.now, "/"+inventory.DivergentDir+"/") {
 		return "the replica's dataset was put aside with its parent, as " + r.now + ", and waits until the parent has been copied anew"
 	}
 	return fmt.Sprintf("the replica's dataset was renamed to %s: rename it back with `zfs rename %s %s`, "+
@@ -145,10 +145,11 @@ func (w *Worker) findRenamed(ctx context.Context, l layout, f *facts) error {
 	if !w.seek || w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING && !w.s.inTree() {
 		return nil
 	}
-	list, err := w.cfg.Engine.Datasets(ctx, l.pool)
-	if err != nil && !errors.Is(err, zfs.ErrNotExist) {
+	seen, err := w.cfg.Inventory.Whole(ctx)
+	if err != nil {
 		return fmt.Errorf("look for a renamed dataset: %w", err)
 	}
+	list := seen.All
 	i := slices.IndexFunc(list, func(d zfs.Dataset) bool { return isRenamed(d, l) })
 	if w.seek = i >= 0; w.seek {
 		f.away, f.awayPath = list[i].Name, list[i].Mountpoint
@@ -159,9 +160,9 @@ func (w *Worker) findRenamed(ctx context.Context, l layout, f *facts) error {
 // isRenamed reports whether d is the replica's dataset under another name. Staging datasets and
 // divergent copies have the same marks, but do not count. A member that was put aside with its parent does.
 func isRenamed(d zfs.Dataset, l layout) bool {
-	m := marksOf(d)
+	m := inventory.MarksOf(d)
 	dir := path.Dir(d.Name)
-	return d.Name != l.dataset() && m.replica == l.replica && m.share == l.share && m.role != roleDivergent && m.role != "" &&
+	return d.Name != l.dataset() && m.Replica == l.replica && m.Share == l.share && m.Role != inventory.RoleDivergent && m.Role != "" &&
 		dir != l.divergents() && !strings.HasPrefix(dir+"/", path.Dir(l.staging())+"/")
 }
 
@@ -186,7 +187,7 @@ func (w *Worker) readUnmeasured(ctx context.Context, l layout, why error) (*zfs.
 		return nil, why
 	}
 	for _, d := range list {
-		if d.Name == l.dataset() && d.Written < 0 && ignoresWrites(w.s.a.GetRole(), marksOf(d).role) {
+		if d.Name == l.dataset() && d.Written < 0 && ignoresWrites(w.s.a.GetRole(), inventory.MarksOf(d).Role) {
 			w.log.Warn("files could not be measured", "dataset", d.Name, "err", why)
 			return &d, nil
 		}
@@ -199,9 +200,9 @@ func (w *Worker) readUnmeasured(ctx context.Context, l layout, why error) (*zfs.
 func ignoresWrites(as tarnv1.Role, role string) bool {
 	switch as {
 	case tarnv1.Role_ROLE_ACTIVE:
-		return role == rolePrimary
+		return role == inventory.RolePrimary
 	case tarnv1.Role_ROLE_SECONDARY:
-		return role == roleReplica
+		return role == inventory.RoleReplica
 	}
 	return as == tarnv1.Role_ROLE_DELETING
 }
@@ -232,14 +233,14 @@ func (w *Worker) readAsides(ctx context.Context, l layout, f *facts) error {
 		return fmt.Errorf("list divergent copies: %w", err)
 	}
 	for _, d := range list {
-		m := marksOf(d)
+		m := inventory.MarksOf(d)
 		if above := path.Dir(d.Name); path.Dir(above) == l.divergents() && strings.HasPrefix(path.Base(above), l.replica+"-") {
 			f.carrier = above
 		}
-		if !strings.HasPrefix(path.Base(d.Name), l.replica+"-") || m.replica != l.replica {
+		if !strings.HasPrefix(path.Base(d.Name), l.replica+"-") || m.Replica != l.replica {
 			continue
 		}
-		if m.role == roleDivergent {
+		if m.Role == inventory.RoleDivergent {
 			f.asides = append(f.asides, d)
 		} else {
 			f.moved = &d
@@ -272,64 +273,6 @@ func (w *Worker) readFormer(ctx context.Context, f *facts) error {
 		return err
 	}
 	f.orphan = parent == nil
-	f.former, err = lookFormer(ctx, w.cfg.Engine, from)
-	f.former.findStray(w.l.root(), w.cfg.Assigned)
+	f.former, err = adoption.Look(ctx, w.cfg.Engine, w.l.root(), from, w.cfg.Assigned)
 	return err
-}
-
-// findStray sets f.stray. f and assigned may be nil.
-func (f *former) findStray(root string, assigned func(replicaID string) string) {
-	if f != nil && assigned != nil {
-		id := PlacedBy(f.ds, root)
-		f.stray = id != "" && assigned(id) == ""
-	}
-}
-
-// lookFormer reads a dataset that need not be tarn's. It returns nil if there is none.
-func lookFormer(ctx context.Context, e Engine, from string) (*former, error) {
-	list, err := e.Datasets(ctx, from)
-	f := &former{ds: zfs.Dataset{Name: from}, volume: true} // a volume is missing from the listing
-	switch {
-	case errors.Is(err, zfs.ErrNotExist):
-		return nil, nil
-	case errors.Is(err, zfs.ErrInvalid): // the kernel's ZFS returns this for a volume
-		return f, nil
-	case err != nil:
-		return nil, fmt.Errorf("look at %s: %w", from, err)
-	}
-	for _, d := range list {
-		switch {
-		case d.Name == from:
-			f.ds, f.marks, f.volume = d, marksOf(d), false
-		case f.below == "":
-			f.below = d.Name
-		}
-	}
-	if !f.volume && IsContainer(f.ds) {
-		versions, err := e.Versions(ctx, from)
-		f.empty = err == nil && len(versions) == 0
-	}
-	fstab, _ := os.ReadFile("/etc/fstab") // a host may have none
-	f.inFstab = mountsAtBoot(string(fstab), from)
-	return f, f.readDetails(ctx, e)
-}
-
-// readDetails adds the facts that a listing of filesystems lacks: child volumes and the encryption
-// root.
-func (f *former) readDetails(ctx context.Context, e Properties) error {
-	children, err := home.GetKnown(ctx, e, f.ds.Name, propChildren)
-	if err != nil {
-		return err
-	}
-	if n, err := strconv.ParseInt(children[propChildren].Value, 10, 64); err == nil && n > 0 && f.below == "" {
-		f.below = "a volume"
-	}
-	key, err := home.GetKnown(ctx, e, f.ds.Name, propKeyRoot, propKeyStatus)
-	if err != nil {
-		return err
-	}
-	if root := key[propKeyRoot].Value; root != "-" {
-		f.keyRoot, f.locked = root, key[propKeyStatus].Value == "unavailable"
-	}
-	return nil
 }

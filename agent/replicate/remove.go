@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -38,7 +39,7 @@ func (w *Worker) retire(ctx context.Context) error {
 func (w *Worker) retireOne(ctx context.Context, v zfs.Version, id string, base bool) error {
 	err := error(zfs.ErrHeld)
 	if !base {
-		err = ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
+		err = zfs.Ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
 	}
 	// If a clone or a hold keeps the snapshot, rename it: for its user it is then deleted.
 	if err != nil {
@@ -74,7 +75,7 @@ func (w *Worker) dropSnapshots(ctx context.Context, dataset string) error {
 		if v.Kind != zfs.KindSnapshot {
 			continue
 		}
-		if err := w.releaseAll(ctx, v); err != nil {
+		if err := w.untie(ctx, v); err != nil {
 			return err
 		}
 		err := w.cfg.Engine.DestroySnapshots(ctx, dataset, v.Name)
@@ -104,7 +105,7 @@ func (w *Worker) yield(ctx context.Context, dataset string) error {
 	for _, d := range list {
 		switch {
 		case !strings.HasPrefix(d.Origin, dataset+"@"):
-		case strings.HasPrefix(d.Name, w.l.root()+"/") || PlacedBy(d, w.l.root()) != "":
+		case strings.HasPrefix(d.Name, w.l.root()+"/") || inventory.PlacedBy(d, w.l.root()) != "":
 			return w.yieldTo(ctx, d, dataset)
 		default:
 			e.Text = fmt.Sprintf("somebody made the clone %s of %s", d.Name, d.Origin)
@@ -118,7 +119,7 @@ func (w *Worker) yield(ctx context.Context, dataset string) error {
 // a divergent copy, users' snapshots are renamed first, because they do not belong to the clone's
 // share.
 func (w *Worker) yieldTo(ctx context.Context, clone zfs.Dataset, dataset string) error {
-	if marksOf(clone).role != roleDivergent {
+	if inventory.MarksOf(clone).Role != inventory.RoleDivergent {
 		left, err := w.cfg.Engine.Versions(ctx, dataset)
 		if err != nil {
 			return fmt.Errorf("list snapshots: %w", err)

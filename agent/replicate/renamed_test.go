@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -34,7 +34,7 @@ func (h *testHost) rename(from, to string) {
 // absent fails the test if there is anything under the replica's name, or on its way.
 func (h *testHost) absent() {
 	h.c.t.Helper()
-	for _, name := range []string{h.dataset(), h.root() + "/" + stagingDir + "/" + h.replica} {
+	for _, name := range []string{h.dataset(), h.root() + "/" + inventory.StagingDir + "/" + h.replica} {
 		if d, _, there := h.fs.Peek(name); there {
 			h.c.t.Errorf("%s was made: %v", name, d)
 		}
@@ -133,21 +133,21 @@ func TestRenamedAtRest(t *testing.T) {
 	h.start()
 	w, name := h.worker, h.dataset()
 	h.kill()
-	w.cfg.Survey = retention.NewSurvey(h.fs, h.root())
-	known := marks{share: c.share, replica: h.replica, role: roleReplica, epoch: 1}
+	w.cfg.Inventory = inventory.New(h.fs, h.root())
+	known := inventory.Marks{Share: c.share, Replica: h.replica, Role: inventory.RoleReplica, Epoch: 1}
 	look := func(ds zfs.Dataset, versions []zfs.Version) bool {
-		w.changed, w.pruned = false, pruned{}
+		w.asked.look, w.upkeep.pruned = false, pruned{}
 		w.s.a, w.s.f = h.secondary(1, h), facts{ds: &ds, versions: versions, marks: known}
 		w.maintain(t.Context())
-		return w.changed
+		return w.asked.look
 	}
 	if !look(zfs.Dataset{Name: name, ReadOnly: true}, []zfs.Version{{Kind: zfs.KindSnapshot, Dataset: name, Name: "tarn.1", GUID: 7}}) {
 		t.Error("with another name it goes unnoticed")
 	}
-	c.must(h.fs.Create(t.Context(), name, known.properties(), true))
+	c.must(h.fs.Create(t.Context(), name, known.Properties(), true))
 	c.must(h.fs.Snapshot(t.Context(), name+"@tarn.1"))
 	ds, versions, _ := h.fs.Peek(name)
-	w.cfg.Survey = retention.NewSurvey(h.fs, h.root())
+	w.cfg.Inventory = inventory.New(h.fs, h.root())
 	if look(ds, versions) {
 		t.Error("what is there is looked for")
 	}

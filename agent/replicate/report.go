@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/adoption"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -35,10 +37,10 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 	a, f := w.s.a, &w.s.f
 	r := &tarnv1.ReplicaReport{
 		ReplicaId: a.GetReplicaId(), ShareId: a.GetShareId(), ObservedRole: w.role(), ObservedEpoch: w.epoch(),
-		Ready: w.ready(), Exports: w.paths, RuleErrors: w.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
+		Ready: w.ready(), Exports: w.exports.paths, RuleErrors: w.exports.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
 		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides),
-		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use,
-		DifferingProperties: w.s.differing(), EarlyPruning: w.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
+		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use.found,
+		DifferingProperties: w.s.differing(), EarlyPruning: w.upkeep.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
 	}
 	if f.ds != nil && !w.s.gone && (w.s.own() || !w.s.inPlace()) {
 		w.describe(r)
@@ -59,7 +61,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && w.s.lease && f.ds.Mounted &&
 		!f.ds.ReadOnly && w.s.exported(false)
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
-	r.History.WaitingStates = int32(w.waiting)
+	r.History.WaitingStates = int32(w.upkeep.waiting)
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(n.Creation)
 	}
@@ -76,7 +78,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 			r.AppliedSizeGib = w.s.a.GetSizeGib()
 		}
 		if w.s.a.GetSizeGib() == 0 {
-			r.AppliedSizeGib = foundSize(f.ds)
+			r.AppliedSizeGib = adoption.SizeGiB(f.ds)
 		}
 		r.SizeBelowUsed = w.s.sizeRefused != 0 && w.s.sizeRefused == w.s.a.GetSizeGib()*gib
 	} else {
@@ -93,8 +95,8 @@ func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
 	if w.cfg.Keys != nil {
 		r.KeyFile = w.cfg.Keys.Path(w.cfg.ShareID)
 	}
-	r.KeyState, r.KeyFileMissing = tarnv1.KeyState_KEY_STATE_AVAILABLE, w.key.missing
-	if w.s.locked() || w.key.misfit != nil {
+	r.KeyState, r.KeyFileMissing = tarnv1.KeyState_KEY_STATE_AVAILABLE, w.key.file.missing
+	if w.s.locked() || w.key.file.misfit != nil {
 		r.KeyState = tarnv1.KeyState_KEY_STATE_MISSING
 	}
 }
@@ -117,12 +119,12 @@ func (w *Worker) role() tarnv1.Role {
 	if w.s.f.ds == nil || w.s.conforms() {
 		return w.s.a.GetRole()
 	}
-	switch w.s.f.marks.role {
-	case rolePrimary:
+	switch w.s.f.marks.Role {
+	case inventory.RolePrimary:
 		return tarnv1.Role_ROLE_ACTIVE
-	case roleReplica:
+	case inventory.RoleReplica:
 		return tarnv1.Role_ROLE_SECONDARY
-	case roleFenced:
+	case inventory.RoleFenced:
 		return tarnv1.Role_ROLE_FENCED
 	}
 	return tarnv1.Role_ROLE_UNSPECIFIED
@@ -132,7 +134,7 @@ func (w *Worker) epoch() uint64 {
 	if w.s.f.ds == nil || w.s.conforms() {
 		return w.s.a.GetEpoch()
 	}
-	return w.s.f.marks.epoch
+	return w.s.f.marks.Epoch
 }
 
 // ready reports whether the dataset conforms to the assignment, apart from lag.
@@ -205,7 +207,7 @@ func (w *Worker) settled() bool {
 func copies(asides []zfs.Dataset) []*tarnv1.DivergentCopy {
 	var list []*tarnv1.DivergentCopy
 	for _, d := range asides {
-		if c := CopyOf(d); c != nil {
+		if c := inventory.CopyOf(d); c != nil {
 			list = append(list, c)
 		}
 	}
@@ -238,7 +240,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	case worst != nil:
 	case w.s.damage != nil:
 		return w.damageReport()
-	case w.key.misfit != nil && w.s.f.ds != nil:
+	case w.key.file.misfit != nil && w.s.f.ds != nil:
 		return w.keyReport()
 	default:
 		return cmp.Or(w.treeReport(), w.childReport(), w.propertiesReport())

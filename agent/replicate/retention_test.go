@@ -14,8 +14,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -44,9 +44,8 @@ type chain struct {
 
 func bare(fs *memzfs.Host, replica string, role tarnv1.Role, peers ...*tarnv1.Peer) *Worker {
 	w := &Worker{
-		cfg:   Config{ReplicaID: replica, ShareID: "share", Pool: testPool, Base: testBase, Engine: fs, KeepRecent: 1, AwayBudget: time.Hour},
-		hooks: Hooks{}.withDefaults(),
-		l:     layout{pool: testPool, base: testBase, share: "share", replica: replica}, log: slog.New(slog.DiscardHandler),
+		cfg: Config{ReplicaID: replica, ShareID: "share", Pool: testPool, Base: testBase, Engine: fs, KeepRecent: 1, AwayBudget: time.Hour, Hooks: Hooks{}.withDefaults()},
+		l:   layout{pool: testPool, base: testBase, share: "share", replica: replica}, log: slog.New(slog.DiscardHandler),
 		errorsOf: map[string]string{},
 	}
 	w.pruner = w.newPruner()
@@ -183,11 +182,11 @@ func (c *chain) check(t *rapid.T) {
 func TestUpkeepOfIdleReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memzfs.New(1, testPool)
-		survey := retention.NewSurvey(fs, testRoot)
+		survey := inventory.New(fs, testRoot)
 		var all []*Worker
 		for i := range 10 {
 			w := bare(fs, fmt.Sprintf("r%d", i), tarnv1.Role_ROLE_SECONDARY)
-			w.cfg.Survey = survey
+			w.cfg.Inventory = survey
 			w.pruner = w.newPruner()
 			check(t, fs.Create(t.Context(), w.l.dataset(), nil, true))
 			check(t, fs.Snapshot(t.Context(), w.l.dataset()+"@tarn.1"))

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -25,7 +26,7 @@ func revertTarget(a *tarnv1.Assignment) zfs.GUID {
 }
 
 // reverting reports whether the epoch began with a revert that the dataset has not completed yet.
-func (s *state) reverting() bool { return revertTarget(s.a) != 0 && s.f.marks.epoch < s.a.GetEpoch() }
+func (s *state) reverting() bool { return revertTarget(s.a) != 0 && s.f.marks.Epoch < s.a.GetEpoch() }
 
 // revertPatience is how long a revert waits for programs to stop and to close their files.
 const revertPatience = time.Minute
@@ -34,7 +35,7 @@ const revertPatience = time.Minute
 // cancels it.
 func (w *Worker) giveUpRevert() {
 	s, f := &w.s, cmp.Or(w.failures[doStopTarget], w.failures[doUnmount])
-	if f != nil && s.lease && s.a.GetReverting() && s.f.ds != nil && s.reverting() && s.open() && s.f.marks.role == rolePrimary && s.f.marks.op == "" &&
+	if f != nil && s.lease && s.a.GetReverting() && s.f.ds != nil && s.reverting() && s.open() && s.f.marks.Role == inventory.RolePrimary && s.f.marks.Op == "" &&
 		s.revertErr == nil && time.Since(s.begun) >= revertPatience {
 		s.revertErr = fmt.Errorf("the revert cannot begin, and is cancelled: %w", f.err)
 	}
@@ -55,12 +56,12 @@ func (s *state) forked() *zfs.GUID {
 // data aside.
 func rejoinRules(s *state) []rule {
 	f, forked := &s.f, s.forked()
-	former := f.marks.role != roleReplica
-	_, rebasing := f.marks.rebase()
+	former := f.marks.Role != inventory.RoleReplica
+	_, rebasing := f.marks.Rebase()
 	leave := former || rebasing || forked != nil || s.modified
 	// A former owner's writes after its newest snapshot are snapshotted too, so that divergence can
 	// always be detected by comparing GUIDs.
-	unknown := f.ds.Written < 0 && f.marks.role == rolePrimary && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix)
+	unknown := f.ds.Written < 0 && f.marks.Role == inventory.RolePrimary && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix)
 	dirty := s.modified || former && (f.ds.Written > 0 || unknown)
 	dirty = dirty && (!s.reverting() || s.hasBase()) // an owner that cannot revert keeps its data unchanged
 	return []rule{
@@ -69,7 +70,7 @@ func rejoinRules(s *state) []rule {
 		must(!f.ds.ReadOnly, do(doReadOnly)),
 		may(s.mountBlocked(), do(doUnbar)),
 		may(!s.mountBlocked() && s.misplaced(), do(doPath)),
-		must(f.marks.role == rolePrimary && !rebasing && s.canReplayLog(), do(doReadLog)),
+		must(f.marks.Role == inventory.RolePrimary && !rebasing && s.canReplayLog(), do(doReadLog)),
 		must(dirty && !rebasing, do(doSealHead)),
 		must(s.following() && s.unexamined(), do(doExamineTail)),
 		must(s.tokenUnusable(), do(doAbort)),

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -46,8 +47,8 @@ func activeRules(s *state) []rule {
 		must(s.a.GetPaused(), do(doIdle)),
 		must(s.token(), do(doAbort)),
 		encryptionRule(s),
-		must(f.marks.role != rolePrimary && !s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoBase)),
-		must(f.marks.role != rolePrimary || f.marks.epoch < epoch, s.marksFor(rolePrimary, epoch, "")),
+		must(f.marks.Role != inventory.RolePrimary && !s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoBase)),
+		must(f.marks.Role != inventory.RolePrimary || f.marks.Epoch < epoch, s.marksFor(inventory.RolePrimary, epoch, "")),
 		may(s.unlisted && len(unnotedPeers(*f.ds, peerReplicas(s.a))) > 0, do(doNotePeers)),
 		may(s.needsResize(), do(doQuota)),
 	)
@@ -146,13 +147,13 @@ func secondaryRules(s *state) []rule {
 	if f.ds == nil {
 		return append(missingRules(s), stagingRules(s)...)
 	}
-	if s.a.GetReverting() && s.reverting() && f.marks.role == roleReplica && f.marks.op == "" && f.ds.ReadOnly {
+	if s.a.GetReverting() && s.reverting() && f.marks.Role == inventory.RoleReplica && f.marks.Op == "" && f.ds.ReadOnly {
 		return nil // the revert may yet be cancelled
 	}
 	empty := f.versions.Newest().GUID == 0 && !s.pulling && f.ds.ResumeToken == ""
 	rules := append(rejoinRules(s),
 		must(empty, s.rebaseTo(new(zfs.GUID))),
-		must(f.marks.role != roleReplica || f.marks.epoch < epoch || !f.received.Lasting(), s.marksFor(roleReplica, epoch, "")),
+		must(f.marks.Role != inventory.RoleReplica || f.marks.Epoch < epoch || !f.received.Lasting(), s.marksFor(inventory.RoleReplica, epoch, "")),
 		must(s.headUnheld() && s.headIsFinal(), do(doHoldLast)),
 		encryptionRule(s),
 	)
@@ -178,7 +179,7 @@ func leftoverRules(s *state) []rule {
 	return []rule{
 		may(s.stagingToken() && !s.pulling, do(doAbortStaging)),
 		may(s.f.staging != nil && !s.stagingToken() && !s.pulling, do(doDropStaging)),
-		may(s.f.lastAside(isPlaceholder).Name != "" && s.f.carrier == "", do(doDropPlaceholder)),
+		may(s.f.lastAside(inventory.IsPlaceholder).Name != "" && s.f.carrier == "", do(doDropPlaceholder)),
 	}
 }
 
@@ -190,7 +191,7 @@ func (s *state) headIsFinal() bool {
 }
 
 func (s *state) marksFor(role string, epoch uint64, op string) action {
-	return action{kind: doMark, marks: marks{share: s.a.GetShareId(), replica: s.a.GetReplicaId(), role: role, epoch: epoch, op: op}}
+	return action{kind: doMark, marks: inventory.Marks{Share: s.a.GetShareId(), Replica: s.a.GetReplicaId(), Role: role, Epoch: epoch, Op: op}}
 }
 
 func (s *state) rebaseTo(common *zfs.GUID) action {
@@ -198,7 +199,7 @@ func (s *state) rebaseTo(common *zfs.GUID) action {
 	if common != nil {
 		g = *common
 	}
-	return s.marksFor(s.f.marks.role, s.f.marks.epoch, rebasePrefix+g.String())
+	return s.marksFor(s.f.marks.Role, s.f.marks.Epoch, inventory.RebasePrefix+g.String())
 }
 
 // followRules returns the rules for the steady state of a secondary: export it read-only if it is
@@ -240,7 +241,7 @@ func fencedRules(s *state) []rule {
 	if f.ds == nil {
 		return missingRules(s)
 	}
-	floor := s.marksFor(roleFenced, s.a.GetEpoch()+1, s.a.GetOpId())
+	floor := s.marksFor(inventory.RoleFenced, s.a.GetEpoch()+1, s.a.GetOpId())
 	if s.a.GetSeal() {
 		return []rule{
 			must(s.token(), do(doAbort)),
@@ -303,5 +304,5 @@ func deleteRules(s *state) []rule {
 // unsent reports whether a replica that was deleted by force may have data that no other replica has,
 // because it was active in an earlier epoch and was never demoted.
 func (s *state) unsent() bool {
-	return s.a.GetKeepUnsent() && s.f.marks.role == rolePrimary && s.f.marks.epoch < s.a.GetEpoch()
+	return s.a.GetKeepUnsent() && s.f.marks.Role == inventory.RolePrimary && s.f.marks.Epoch < s.a.GetEpoch()
 }

@@ -59,8 +59,8 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 	var last stream.LastWrite
 	if fork, ok := errors.AsType[*stream.ForkError](answer); ok {
 		last = fork.LastWrite
-	} else if w.follow != nil { // a source of a released build reports only its newest snapshot
-		seen, _ := w.follow.Seen()
+	} else if w.feed.follow != nil { // a source of a released build reports only its newest snapshot
+		seen, _ := w.feed.follow.Seen()
 		last = stream.LastWrite{GUID: seen.GUID, Created: seen.Created}
 	}
 	switch {

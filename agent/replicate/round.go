@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"tarn/agent/adoption"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -92,13 +94,13 @@ func (w *Worker) round(ctx context.Context) {
 func (w *Worker) loadAssignment() {
 	w.mu.Lock()
 	a := w.assigned
-	w.stale, w.changed = w.stale || w.changed, false
-	if w.lapsed && w.s.exposed() {
+	w.stale, w.asked.look = w.stale || w.asked.look, false
+	if w.asked.reexport && w.s.exposed() {
 		w.s.export.lapsed = true
 	}
-	w.lapsed = false
+	w.asked.reexport = false
 	w.mu.Unlock()
-	w.s.wantPull, w.answers = w.s.wantPull || w.answers, false
+	w.s.wantPull, w.feed.answers = w.s.wantPull || w.feed.answers, false
 	old := w.s.a
 	if a == nil || a == old {
 		return
@@ -111,7 +113,7 @@ func (w *Worker) loadAssignment() {
 		w.s.begun = time.Now()
 	}
 	if a.GetPreparingOpId() != old.GetPreparingOpId() {
-		w.preparing = time.Now()
+		w.use.preparing = time.Now()
 	}
 	if w.resync.ask(a.GetResyncGeneration(), time.Now()) {
 		w.s.wantPull, w.compare, w.s.props.ask = true, true, true
@@ -173,17 +175,17 @@ func (w *Worker) refresh(ctx context.Context) error {
 		return err
 	}
 	w.noticeUnmount(f)
-	w.s.f, w.stale, w.keySeen, w.s.changedAt = f, false, time.Now(), time.Now()
+	w.s.f, w.stale, w.key.seen, w.s.changedAt = f, false, time.Now(), time.Now()
 	if comparing {
 		// A resync also checks for local writes after the head, which otherwise only a failed receive
 		// reveals.
 		w.compare = false
-		w.s.modified = w.s.modified || a.GetRole() == tarnv1.Role_ROLE_SECONDARY && f.marks.role == roleReplica && f.ds.Written > 0
+		w.s.modified = w.s.modified || a.GetRole() == tarnv1.Role_ROLE_SECONDARY && f.marks.Role == inventory.RoleReplica && f.ds.Written > 0
 	}
 	w.s.released, w.s.opened = w.s.released && !w.s.mounted(), w.s.opened || w.s.mounted()
 	if !w.s.looked {
 		// A dataset that already followed under this epoch may be exported without a new confirmation.
-		w.s.looked, w.s.confirmed = true, f.marks.role == roleReplica && f.marks.epoch == a.GetEpoch()
+		w.s.looked, w.s.confirmed = true, f.marks.Role == inventory.RoleReplica && f.marks.Epoch == a.GetEpoch()
 	}
 	delete(w.failures, doIdle)
 	return nil
@@ -195,7 +197,7 @@ func (w *Worker) keyDue(now time.Time) bool {
 	if w.s.locked() && w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 		every = keyEvery / 2 // each wake-up after keyEvery counts
 	}
-	return w.s.a.GetEncrypted() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.keySeen) > every
+	return w.s.a.GetEncrypted() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.key.seen) > every
 }
 
 // lookForKey sets state.keyErr to the reason why a locked dataset's key cannot be loaded, or to nil.
@@ -259,7 +261,7 @@ func (w *Worker) act(ctx context.Context, a action) {
 // part of one.
 func (w *Worker) reportFence(k kind, err error) {
 	if name := fenceName(w.s.a, k, err != nil); name != "" {
-		w.hooks.Fence(name, err)
+		w.cfg.Hooks.Fence(name, err)
 	}
 }
 
@@ -307,7 +309,7 @@ func (w *Worker) obstructed() bool {
 	if w.refusal == nil {
 		return false
 	}
-	_, unfit := errors.AsType[unmanageable](w.refusal.err)
+	_, unfit := errors.AsType[adoption.Obstacle](w.refusal.err)
 	_, renamed := errors.AsType[renamedAway](w.refusal.err)
 	for _, byHand := range []error{errMissing, errForeign, errNotEncrypted, errEncrypted, errInherited} {
 		unfit = unfit || errors.Is(w.refusal.err, byHand)
@@ -330,7 +332,7 @@ func (w *Worker) dropOldFailures(begun time.Time) {
 // sleepTime returns how long the worker may sleep unless an event wakes it.
 func (w *Worker) sleepTime(now time.Time) time.Duration {
 	wait := min(maintainEvery, w.untilKeyTry(now), cmp.Or(w.s.rest, maintainEvery))
-	if w.obstructed() || w.early.untold != nil {
+	if w.obstructed() || w.upkeep.early.untold != nil {
 		wait = min(wait, lookAgain)
 	}
 	if w.s.a != nil && w.s.locked() {
@@ -339,7 +341,7 @@ func (w *Worker) sleepTime(now time.Time) time.Duration {
 	if w.resync.open() {
 		wait = min(wait, lookAgain)
 	}
-	if w.use != nil || w.s.target.lingers {
+	if w.use.found != nil || w.s.target.lingers {
 		wait = min(wait, useEvery)
 	}
 	for k, f := range w.failures {

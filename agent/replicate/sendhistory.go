@@ -19,6 +19,13 @@ const freshForeign = time.Hour
 // skips states.
 const losingSteps = 3
 
+// followers is the active replica's knowledge of its secondaries.
+type followers struct {
+	byReplica map[string]follower
+	hurry     time.Time // when the running promotion began
+	recalled  time.Time // when HasCopied last asked them
+}
+
 // follower is the source's record of one secondary, taken from its pull requests.
 type follower struct {
 	have []zfs.GUID // newest first
@@ -41,7 +48,7 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 	if i < 0 {
 		return nil
 	}
-	peer, before, base := w.assigned.GetPeers()[i], w.followers[receiver], newestOf(have, versions)
+	peer, before, base := w.assigned.GetPeers()[i], w.copies.byReplica[receiver], newestOf(have, versions)
 	now := follower{have: have, at: time.Now(), base: base.GUID}
 	lacking := slices.DeleteFunc(versions.Snapshots(), func(v zfs.Version) bool { return v.CreateTXG <= base.CreateTXG })
 	var past map[zfs.GUID]bool
@@ -50,7 +57,7 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 		clock = retention.NoAge
 	}
 	if len(lacking) > 1 {
-		past = pastOf(peer, versions, lacking, clock, w.hurry)
+		past = pastOf(peer, versions, lacking, clock, w.copies.hurry)
 		now.backlog, now.losing = len(past), before.losing
 	}
 	if moved := before.base != 0 && before.base != now.base; moved {
@@ -58,7 +65,7 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 			now.losing = 0
 		}
 	}
-	w.followers[receiver] = now
+	w.copies.byReplica[receiver] = now
 	if now.losing >= losingSteps {
 		return pastOf(peer, versions, lacking, clock, time.Unix(1, 0))
 	}
@@ -93,11 +100,11 @@ func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, now, sparseFrom ti
 // noteAssignment drops the records of removed secondaries, and records when a promotion began. The
 // caller holds w.mu.
 func (w *Worker) noteAssignment(a *tarnv1.Assignment) {
-	maps.DeleteFunc(w.followers, func(id string, _ follower) bool { return !slices.Contains(peerReplicas(a), id) })
+	maps.DeleteFunc(w.copies.byReplica, func(id string, _ follower) bool { return !slices.Contains(peerReplicas(a), id) })
 	if a.GetPreparingOpId() == "" && a.GetOpId() == "" {
-		w.hurry = time.Time{}
-	} else if w.hurry.IsZero() {
-		w.hurry = time.Now()
+		w.copies.hurry = time.Time{}
+	} else if w.copies.hurry.IsZero() {
+		w.copies.hurry = time.Now()
 	}
 }
 
@@ -107,11 +114,11 @@ func (w *Worker) HasCopied(receiver string) bool {
 	t, _ := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if t.Head.GUID == 0 || slices.Contains(w.followers[receiver].have, t.Head.GUID) {
+	if t.Head.GUID == 0 || slices.Contains(w.copies.byReplica[receiver].have, t.Head.GUID) {
 		return true
 	}
-	if time.Since(w.recalled) > time.Second {
-		w.recalled = time.Now()
+	if time.Since(w.copies.recalled) > time.Second {
+		w.copies.recalled = time.Now()
 		w.cfg.Board.CallRoll(w.cfg.ReplicaID)
 	}
 	return false
@@ -123,15 +130,15 @@ const rollCallEvery = 2 * time.Minute
 // reported returns, by copy, the snapshots that it has named since the last roll call. If that is too old, it
 // makes a new one, whose answers count at a later call.
 func (w *Worker) reported() map[string][]zfs.GUID {
-	if time.Since(w.called) > rollCallEvery {
-		w.called = time.Now()
+	if time.Since(w.upkeep.called) > rollCallEvery {
+		w.upkeep.called = time.Now()
 		w.cfg.Board.CallRoll(w.cfg.ReplicaID)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	reported := map[string][]zfs.GUID{}
-	for id, f := range w.followers {
-		if f.at.After(w.called) {
+	for id, f := range w.copies.byReplica {
+		if f.at.After(w.upkeep.called) {
 			reported[id] = f.have
 		}
 	}

@@ -227,7 +227,7 @@ type propertyListing struct {
 // started at begun. The caller must not modify the maps afterwards.
 func (w *Worker) SeeProperties(own, base zfs.Properties, begun time.Time) {
 	w.mu.Lock()
-	w.listing = &propertyListing{own, base, begun}
+	w.asked.listing = &propertyListing{own, base, begun}
 	w.mu.Unlock()
 	w.poke()
 }
@@ -236,8 +236,8 @@ func (w *Worker) SeeProperties(own, base zfs.Properties, begun time.Time) {
 // properties to its secondaries; a secondary plans to undo local changes.
 func (w *Worker) takeListing() {
 	w.mu.Lock()
-	seen := w.listing
-	w.listing = nil
+	seen := w.asked.listing
+	w.asked.listing = nil
 	w.mu.Unlock()
 	p := &w.s.props
 	if seen == nil || w.s.f.ds == nil {

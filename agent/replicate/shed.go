@@ -61,7 +61,7 @@ func (w *Worker) shed(ctx context.Context, rank retention.Rank, quota string) in
 		return 0
 	}
 	if len(gone) > 0 {
-		u := w.early.add(gone[0].Creation, gone[len(gone)-1].Creation)
+		u := w.upkeep.early.add(gone[0].Creation, gone[len(gone)-1].Creation)
 		counts := [...]*int32{retention.RankRecent: &u.Recent, retention.RankFormer: &u.Former, retention.RankCopied: &u.Copied, retention.RankAwaited: &u.Awaited}
 		*counts[rank], u.QuotaDataset = *counts[rank]+int32(len(gone)), quota
 		w.reportRetention(retention.Outcome{Destroyed: len(gone)})

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -52,7 +53,7 @@ type state struct {
 	opened bool
 	// unlisted means that the engine cannot list holds.
 	unlisted bool
-	// below is the name of a child dataset that the survey has found, or "".
+	// below is the name of a child dataset that the inventory has found, or "".
 	below string
 	// damage describes data of the dataset that the pool cannot read, or is nil.
 	damage error
@@ -138,7 +139,7 @@ type exportState struct {
 
 // own reports whether the dataset has this replica's local marks.
 func (s *state) own() bool {
-	return s.f.marks.share == s.a.GetShareId() && s.f.marks.replica == s.a.GetReplicaId()
+	return s.f.marks.Share == s.a.GetShareId() && s.f.marks.Replica == s.a.GetReplicaId()
 }
 
 // epochAhead reports whether the dataset is marked with a later epoch than the assignment's, which must
@@ -146,10 +147,10 @@ func (s *state) own() bool {
 // ends.
 func (s *state) epochAhead() bool {
 	m, epoch := s.f.marks, s.a.GetEpoch()
-	if s.a.GetRole() == tarnv1.Role_ROLE_FENCED && m.role == roleFenced && m.op == s.a.GetOpId() {
-		return m.epoch > epoch+1
+	if s.a.GetRole() == tarnv1.Role_ROLE_FENCED && m.Role == inventory.RoleFenced && m.Op == s.a.GetOpId() {
+		return m.Epoch > epoch+1
 	}
-	return m.epoch > epoch
+	return m.Epoch > epoch
 }
 
 // following reports whether the replica is assigned as a secondary.
@@ -233,7 +234,7 @@ func (s *state) headUnheld() bool {
 // so that it refuses the epoch that ends.
 func (s *state) markedFenced() bool {
 	m := s.f.marks
-	return m.role == roleFenced && m.epoch == s.a.GetEpoch()+1 && m.op == s.a.GetOpId()
+	return m.Role == inventory.RoleFenced && m.Epoch == s.a.GetEpoch()+1 && m.Op == s.a.GetOpId()
 }
 
 // conforms reports whether the dataset's marks match the assignment.
@@ -241,9 +242,9 @@ func (s *state) conforms() bool {
 	m, a := s.f.marks, s.a
 	switch a.GetRole() {
 	case tarnv1.Role_ROLE_ACTIVE:
-		return m.role == rolePrimary && m.epoch == a.GetEpoch()
+		return m.Role == inventory.RolePrimary && m.Epoch == a.GetEpoch()
 	case tarnv1.Role_ROLE_SECONDARY:
-		return m.role == roleReplica && m.epoch == a.GetEpoch() && m.op == ""
+		return m.Role == inventory.RoleReplica && m.Epoch == a.GetEpoch() && m.Op == ""
 	case tarnv1.Role_ROLE_FENCED:
 		return s.markedFenced()
 	}

@@ -5,6 +5,7 @@ import (
 
 	"tarn/agent/cadence"
 	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -103,7 +104,7 @@ func (st Stepper) Memory() Memory {
 	m := Memory{
 		Released: s.released, Looked: s.looked, Confirmed: s.confirmed, Modified: s.modified, CaughtUp: s.caughtUp,
 		HeadHeld: s.heldLast != 0 && s.heldLast == s.f.versions.Newest().GUID,
-		Opened:   s.opened && s.f.marks.role == rolePrimary, // only a former owner's intent log is ever read
+		Opened:   s.opened && s.f.marks.Role == inventory.RolePrimary, // only a former owner's intent log is ever read
 	}
 	if e := s.export; e != nil {
 		m.ExportKnown, m.Exported, m.ReadOnly = true, e.active, e.active && e.readOnly
@@ -127,16 +128,16 @@ func (st Stepper) Assign(a *tarnv1.Assignment) {
 func (st Stepper) Next(falsify func(*Premises)) Action {
 	s := st.w.s
 	if falsify != nil {
-		p := Premises{Lease: s.lease, Role: s.f.marks.role, Epoch: s.f.marks.epoch}
+		p := Premises{Lease: s.lease, Role: s.f.marks.Role, Epoch: s.f.marks.Epoch}
 		falsify(&p)
-		s.lease, s.f.marks.role, s.f.marks.epoch = p.Lease, p.Role, p.Epoch
+		s.lease, s.f.marks.Role, s.f.marks.Epoch = p.Lease, p.Role, p.Epoch
 	}
 	return Action{step(&s)}
 }
 
 // MarkAsOwner returns the action that marks the dataset as the owner in the assignment's epoch.
 func (st Stepper) MarkAsOwner() Action {
-	return Action{st.w.s.marksFor(rolePrimary, st.w.s.a.GetEpoch(), "")}
+	return Action{st.w.s.marksFor(inventory.RolePrimary, st.w.s.a.GetEpoch(), "")}
 }
 
 // Execute carries out an action.
@@ -177,5 +178,5 @@ func (st Stepper) Pulled(step stream.Step, versions []zfs.Version, err error) zf
 
 // RestingProperties returns the properties of an unmounted dataset with the given marks.
 func RestingProperties(share, replica, role string, epoch uint64) map[string]string {
-	return restingProps(marks{share: share, replica: replica, role: role, epoch: epoch})
+	return restingProps(inventory.Marks{Share: share, Replica: replica, Role: role, Epoch: epoch})
 }

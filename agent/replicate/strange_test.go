@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -38,7 +39,7 @@ func TestStagingIsDropped(t *testing.T) {
 	b.start() // it has never seen the dataset, and nobody says that there is one
 	c.until("a copy on its way", func() bool { return b.heard("bytes") > before+8<<10 })
 	b.kill()
-	staging := b.root() + "/" + stagingDir + "/" + b.replica
+	staging := b.root() + "/" + inventory.StagingDir + "/" + b.replica
 	if d, _, there := b.fs.Peek(staging); !there || d.ResumeToken == "" {
 		t.Fatalf("half a copy: %v", d)
 	}

@@ -96,7 +96,7 @@ func (w *Worker) clearTail(ctx context.Context) error {
 		if v.UserRefs > 0 { // a released build held such snapshots as received; a failed release shows as ErrHeld
 			_ = w.cfg.Engine.Release(ctx, naming.HoldLast+w.cfg.ReplicaID, v.FullName())
 		}
-		err := ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
+		err := zfs.Ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
 		f := w.failures[doClearTail]
 		if errors.Is(err, zfs.ErrHeld) || errors.Is(err, zfs.ErrHasClones) || errors.Is(err, zfs.ErrBusy) && f != nil && f.count >= busyTries {
 			t.pinned, t.pinnedOn = v.GUID, base

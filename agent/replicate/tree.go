@@ -4,56 +4,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"tarn/agent/home"
-	"tarn/agent/naming"
+	"tarn/agent/inventory"
 	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
 // The datasets of a share group have a worker each. Workers do not know each other: one that depends on
 // another's dataset tries, and waits.
-
-// TreeOf returns the id of the share group of a dataset in place, or "".
-func TreeOf(d zfs.Dataset) string { return d.Local(naming.MarkTree) }
-
-// Excluded reports whether a dataset's property keeps it out of share groups.
-func Excluded(d zfs.Dataset) bool { return IsOn(d.User[naming.Exclude].Value) }
-
-// IsOn reports whether a value of the property Exclude means yes.
-func IsOn(value string) bool {
-	return slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(value))
-}
-
-// containerBytes is more than an empty file system references on any layout of disks.
-const containerBytes = 1 << 20
-
-// IsContainer reports whether a dataset only holds others: a pool's root, or one that cannot be mounted and
-// has next to no data.
-func IsContainer(d zfs.Dataset) bool {
-	return !strings.Contains(d.Name, "/") || !d.Mounted && (d.CanMount == off || d.Mountpoint == "") && d.Referenced < containerBytes
-}
-
-// MayHaveFiles reports whether a dataset is larger than one of its pool that was never mounted, which references
-// empty bytes. Encryption adds blocks of its own.
-func MayHaveFiles(d zfs.Dataset, empty int64) bool {
-	if d.Encrypted {
-		empty = 3*empty + 32<<10
-	}
-	return d.Referenced > empty+empty/16
-}
-
-// WasFenced reports whether a dataset is read-only and not mounted only because of a fence.
-func WasFenced(d zfs.Dataset) bool { return d.Local(naming.MarkFenced) != "" }
-
-// WasOwner reports whether a dataset's marks say that it was last the active replica.
-func WasOwner(d zfs.Dataset) bool {
-	return marksOf(d).role == rolePrimary || marksOf(d).role == roleFenced
-}
 
 func (s *state) inTree() bool { return s.inPlace() && s.a.GetGroupId() != "" }
 
@@ -87,7 +47,7 @@ func (w *Worker) checkNoMembersBelow(ctx context.Context) error {
 	}
 	list, err := w.cfg.Engine.Datasets(ctx, w.l.place)
 	for _, d := range list {
-		if id := PlacedBy(d, w.l.root()); id != "" && id != w.l.replica && w.cfg.Assigned(id) != "" {
+		if id := inventory.PlacedBy(d, w.l.root()); id != "" && id != w.l.replica && w.cfg.Assigned(id) != "" {
 			return fmt.Errorf("%w: it waits until %s has been renamed or put aside", home.ErrWaits, d.Name)
 		}
 	}
@@ -123,7 +83,7 @@ func (w *Worker) awaitSurvey() {
 	op, seen := w.s.a.GetPreparingOpId(), cmp.Or(w.tree.Load(), &surveyed{})
 	changed := len(seen.survey.GetObstacles())+len(seen.survey.GetFound())+len(seen.survey.GetRenamed())+len(seen.survey.GetDeparted()) > 0
 	w.s.target.lingers = op != "" && w.s.a.GetTree() != nil && w.s.lease && w.s.mounted() &&
-		(seen.preparing != op && time.Since(w.preparing) < time.Minute || changed && time.Since(seen.since) < cancelTime)
+		(seen.preparing != op && time.Since(w.use.preparing) < time.Minute || changed && time.Since(seen.since) < cancelTime)
 }
 
 // survey returns the survey of the present epoch, or nil.

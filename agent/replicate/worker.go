@@ -13,6 +13,7 @@ import (
 	"tarn/agent/cadence"
 	"tarn/agent/catalog"
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -63,8 +64,8 @@ type Config struct {
 	Lease   Lease
 	// Publish is called with the replica's report after every change. It must not block.
 	Publish func(*tarnv1.ReplicaReport)
-	// Survey is the listing of the pool that all its replicas share; optional.
-	Survey *retention.Survey
+	// Inventory is that of the pool, which all its replicas share.
+	Inventory *inventory.Pool
 	// Clocks says whether the host's clock is disputed; optional.
 	Clocks *retention.Clocks
 	// Keys provides the key files of encrypted shares. It is nil if this host has no key directory.
@@ -126,7 +127,7 @@ func LacksOf(c zfs.Capabilities) Lacks {
 
 func (c *Config) validate() error {
 	switch {
-	case c.Engine == nil, c.Source == nil, c.Feed == nil, c.Board == nil, c.Cadence == nil,
+	case c.Engine == nil, c.Source == nil, c.Feed == nil, c.Board == nil, c.Cadence == nil, c.Inventory == nil,
 		c.Exports == nil, c.Lease == nil, c.Publish == nil, c.Logger == nil, c.Place != "" && c.Places == nil:
 		return fmt.Errorf("worker of replica %q lacks a part: %w", c.ReplicaID, zfs.ErrInvalid)
 	}
@@ -141,12 +142,11 @@ func (c *Config) validate() error {
 // Worker reconciles one replica with its latest assignment. Run is called once; all other methods are
 // safe for concurrent use.
 type Worker struct {
-	cfg   Config
-	hooks Hooks
-	l     layout
-	log   *slog.Logger
-	wake  chan struct{}
-	jobs  chan func(run context.Context)
+	cfg  Config
+	l    layout
+	log  *slog.Logger
+	wake chan struct{}
+	jobs chan func(run context.Context)
 
 	pruner  *retention.Pruner
 	catalog catalog.Catalog
@@ -157,13 +157,9 @@ type Worker struct {
 	mu        sync.Mutex
 	assigned  *tarnv1.Assignment
 	view      view
-	changed   bool                // Look was called: the storage was changed from outside
-	lapsed    bool                // Reexport was called
-	listing   *propertyListing    // from SeeProperties, not processed yet
-	followers map[string]follower // by replica
-	hurry     time.Time           // when the running promotion began
-	recalled  time.Time           // when HasCopied last asked the secondaries
-	endSearch context.CancelFunc  // ends the search for the share's users
+	asked     requests
+	copies    followers
+	endSearch context.CancelFunc // ends the search for the share's users
 
 	// Only the goroutine of Run uses the remaining fields.
 	s        state
@@ -174,39 +170,31 @@ type Worker struct {
 	refusal  *failure
 	code     tarnv1.ReplicaErrorCode
 	pull     *running
-	follow   *stream.Following
-	source   string // identifies the source and epoch that follow is subscribed to
+	feed     subscription
 	resync   resync
 	errorsOf map[string]string // by ID, errors of adopting or removing users' snapshots
-	pruned   pruned
-	guessed  bool      // Config.Settle has been told the unlogged heads
-	keySeen  time.Time // when the key's status was last read
-	ruleErrs []*tarnv1.RuleError
-	paths    []*tarnv1.ReportedExport
-	shown    lastExport
+	upkeep   upkeep
+	key      keyWatch
+	exports  exportResult
 	brief    int // number of consecutive mounts that were lost soon after
-	use      *tarnv1.InUse
-	used     time.Time // when use was determined
-	seek     bool      // the dataset existed before, so search for a new name if it is missing
+	use      usage
+	seek     bool // the dataset existed before, so search for a new name if it is missing
 	last     *tarnv1.ReplicaReport
-	// preparing is when the worker learned of the promotion that is being prepared.
-	preparing time.Time
-	key       keyFile
-	// renewals counts the snapshots that were requested to replicate a changed key.
-	renewals uint64
-	early    earlyPruning
-	// waiting counts the states that only a former policy keeps.
-	waiting int
-	// called is when the copies were last asked to report their snapshots.
-	called time.Time
-	// rollCall is the source's last such request, and answers is true until a pull for it is due.
-	rollCall uint64
-	answers  bool
 	// unfit is a snapshot for which the dataset had no room, and which the next pull offers to skip.
 	unfit zfs.GUID
-	// unmeasured counts the bytes received since the dataset was read, and measured is when that was.
-	unmeasured int64
-	measured   time.Time
+	size  measurement
+}
+
+// requests are the calls that the next round has to answer.
+type requests struct {
+	look, reexport bool
+	listing        *propertyListing
+}
+
+// measurement says when the dataset's size was read, and how many bytes it has received since.
+type measurement struct {
+	at    time.Time
+	since int64
 }
 
 // running is a pull in the background.
@@ -237,25 +225,19 @@ type pullResult struct {
 	until zfs.GUID
 }
 
-// pruned describes the last successful run of retention.
-type pruned struct {
-	at    time.Time
-	count int // number of versions that remained
-	keep  *tarnv1.KeepPolicy
-}
-
 // NewWorker returns a worker, which is idle until Run and Assign are called. The error is
 // zfs.ErrInvalid if a required field is missing or a name is invalid.
 func NewWorker(cfg Config) (*Worker, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+	cfg.Hooks = cfg.Hooks.withDefaults()
 	w := &Worker{
-		cfg: cfg, hooks: cfg.Hooks.withDefaults(),
+		cfg: cfg,
 		l:   layout{pool: cfg.Pool, base: cfg.Base, share: cfg.ShareID, replica: cfg.ReplicaID, place: cfg.Place},
 		log: cfg.Logger.With("share", cfg.ShareID, "replica", cfg.ReplicaID),
 		s:   state{poolGUID: cfg.PoolGUID, unlisted: cfg.Lacks.HoldList, target: target{present: cfg.Targets != nil}}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
-		jobs: make(chan func(context.Context)), followers: map[string]follower{},
+		jobs: make(chan func(context.Context)), copies: followers{byReplica: map[string]follower{}},
 	}
 	if w.pruner = w.newPruner(); cfg.Place != "" {
 		w.catalog.Replica = cfg.ReplicaID
@@ -266,7 +248,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 // newPruner returns the retention.Pruner for this replica.
 func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
-		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Survey: w.cfg.Survey,
+		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Inventory: w.cfg.Inventory,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
 		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Clocks: w.cfg.Clocks, Earlier: w.earlier,
 	})
@@ -307,7 +289,7 @@ func (w *Worker) Assign(a *tarnv1.Assignment) {
 // Look makes the worker read the replica's state from the storage again, after a change from outside.
 func (w *Worker) Look() {
 	w.mu.Lock()
-	w.changed = true
+	w.asked.look = true
 	w.mu.Unlock()
 	w.poke()
 }
@@ -315,7 +297,7 @@ func (w *Worker) Look() {
 // Reexport makes the worker apply its export again. Call it when clients may have lost access.
 func (w *Worker) Reexport() {
 	w.mu.Lock()
-	w.lapsed = true
+	w.asked.reexport = true
 	w.mu.Unlock()
 	w.poke()
 }
@@ -382,12 +364,16 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 
 // Preview returns the result that retention would have now under the policy of q. It changes nothing.
 func (w *Worker) Preview(ctx context.Context, q *tarnv1.RetentionQuestion) (*tarnv1.RetentionPreview, error) {
-	return w.pruner.Preview(ctx, w.newestAssignment(), q)
+	seen, err := w.cfg.Inventory.Whole(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return w.pruner.Preview(ctx, w.newestAssignment(), q, seen)
 }
 
-// CountSnapshots is a short Preview from a listing of the pool.
-func (w *Worker) CountSnapshots(q *tarnv1.RetentionQuestion, seen retention.Listing) (total, going int) {
-	return w.pruner.Count(w.newestAssignment(), q, seen)
+// CountSnapshots is a short Preview from listings of the pool.
+func (w *Worker) CountSnapshots(q *tarnv1.RetentionQuestion, versions inventory.Versions, seen *inventory.View) (total, going int) {
+	return w.pruner.Count(w.newestAssignment(), q, versions.Of[w.Dataset()], seen)
 }
 
 func (w *Worker) newestAssignment() *tarnv1.Assignment {
@@ -414,11 +400,11 @@ func (w *Worker) failed(k kind, err error) {
 	if latest := f.last.Add(lookAgain); (k == doClaim || k == doExport && HasEndpoint(w.s.a.GetExports())) && f.until.After(latest) {
 		f.until = latest // no event signals a repaired network, or a path that has become free
 	}
-	if k == doPullStaging && w.follow != nil && w.s.news == 0 && f.tolerated() {
+	if k == doPullStaging && w.feed.follow != nil && w.s.news == 0 && f.tolerated() {
 		f.until = f.last.Add(feedPatience) // followSource ends the backoff when a head is announced
 	}
 	code, sentence := explain(k, err)
-	w.hooks.Error(code)
+	w.cfg.Hooks.Error(code)
 	if f.tolerated() || k == doClaim && f.count > 1 {
 		w.log.Debug("waiting", "action", string(k), "err", err)
 		return
@@ -426,11 +412,11 @@ func (w *Worker) failed(k kind, err error) {
 	w.log.Warn("action failed", "action", string(k), "attempt", f.count, "err", sentence)
 }
 
-func (w *Worker) phase(name string, begun time.Time) { w.hooks.Phase(name, time.Since(begun)) }
+func (w *Worker) phase(name string, begun time.Time) { w.cfg.Hooks.Phase(name, time.Since(begun)) }
 
-func (w *Worker) newMarks(role string) marks {
+func (w *Worker) newMarks(role string) inventory.Marks {
 	a := w.s.a
-	return marks{share: a.GetShareId(), replica: a.GetReplicaId(), role: role, epoch: a.GetEpoch()}
+	return inventory.Marks{Share: a.GetShareId(), Replica: a.GetReplicaId(), Role: role, Epoch: a.GetEpoch()}
 }
 
 // mountSeen records that the worker has just mounted or unmounted the dataset, so that older listings

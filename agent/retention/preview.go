@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -22,8 +23,9 @@ type Reclaimer interface {
 	Reclaimable(ctx context.Context, dataset string, names ...string) (int64, error)
 }
 
-// Preview returns the result of a dry run of retention under the policy of q. It changes nothing.
-func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, q *tarnv1.RetentionQuestion) (*tarnv1.RetentionPreview, error) {
+// Preview returns the result of a dry run of retention under the policy of q. It changes nothing. seen has the
+// whole pool, since a user's clone may be anywhere.
+func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, q *tarnv1.RetentionQuestion, seen *inventory.View) (*tarnv1.RetentionPreview, error) {
 	p.mu.Lock()
 	last := p.last
 	p.mu.Unlock()
@@ -31,16 +33,11 @@ func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, q *tarnv1.Re
 	if err != nil {
 		return nil, err
 	}
-	pool, _, _ := strings.Cut(p.cfg.Dataset, "/")
-	below, err := datasetsBelow(ctx, p.cfg.Engine, pool) // a user's clone may be anywhere
-	if err != nil {
-		return nil, err
-	}
 	held, err := listHolds(ctx, p.cfg.Engine, versions, nil)
 	if err != nil {
 		return nil, err
 	}
-	in := p.inputFromQuestion(a, q, versions, Listing{clones: clonesAmong(below)}.clonesOf(p.cfg.Dataset))
+	in := p.inputFromQuestion(a, q, versions, seen.Clones(p.cfg.Dataset))
 	in.unknown, in.stuck = last.unknown, last.stuck
 	in.tags, in.late = p.byName(versions, held)
 	out := in.preview()
@@ -61,14 +58,14 @@ func (p *Pruner) inputFromQuestion(a *tarnv1.Assignment, q *tarnv1.RetentionQues
 	return p.inputFromAssignment(a, versions, clones, now)
 }
 
-// Count returns the number of the dataset's snapshots in a listing of its pool, and how many of them would go.
+// Count returns the number of the snapshots among the dataset's versions, and how many of them would go.
 // Unless q is a trial, the assigned policy counts. It makes no call to the storage, so that it serves for all
 // members of a group.
-func (p *Pruner) Count(a *tarnv1.Assignment, q *tarnv1.RetentionQuestion, seen Listing) (total, going int) {
+func (p *Pruner) Count(a *tarnv1.Assignment, q *tarnv1.RetentionQuestion, versions zfs.History, seen *inventory.View) (total, going int) {
 	if !q.GetTried() {
 		q = &tarnv1.RetentionQuestion{Keep: a.GetKeep()}
 	}
-	v := p.inputFromQuestion(a, q, seen.Versions[p.cfg.Dataset], seen.clonesOf(p.cfg.Dataset)).decide()
+	v := p.inputFromQuestion(a, q, versions, seen.Clones(p.cfg.Dataset)).decide()
 	return len(v.judged), len(v.destroy)
 }
 

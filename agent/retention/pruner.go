@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -32,13 +33,12 @@ const (
 	busyFor = 30 * time.Second
 	// spareFor is how long Spare protects a snapshot that a user is about to revert to.
 	spareFor = 5 * time.Minute
-	// surveyAge is the maximum age of the pool listing from which clones are read.
-	surveyAge = 30 * time.Second
+	// clonesAge is the maximum age of the view from which clones are read.
+	clonesAge = 30 * time.Second
 )
 
 // Engine is the storage interface that retention needs.
 type Engine interface {
-	SurveyEngine
 	HoldLister
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
 	DestroySnapshots(ctx context.Context, dataset string, names ...string) error
@@ -60,9 +60,9 @@ type Config struct {
 	// Catalog caches the dataset's versions and may be shared with other code. If it is nil, the
 	// Pruner uses a private one.
 	Catalog *catalog.Catalog
-	// Survey lists the pool and is shared by its replicas. If it is nil, retention does not know of
-	// clones and relies on the storage refusing to destroy their origins.
-	Survey *Survey
+	// Inventory is that of the dataset's pool. If it is nil, retention does not know of clones and relies on the
+	// storage refusing to destroy their origins.
+	Inventory *inventory.Pool
 	// Received returns the periods in which the dataset followed another replica. It is called from
 	// any goroutine. Nil: none.
 	Received func() Periods
@@ -150,16 +150,16 @@ func New(cfg Config) *Pruner {
 	return &Pruner{cfg: cfg, born: time.Now(), refused: map[zfs.GUID]refusal{}, spared: map[zfs.GUID]time.Time{}}
 }
 
-// Idle reports whether Run would have nothing to do, judging by the catalog and the clones in the pool
-// listing seen. The outcome is complete only if idle is true.
-func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (o Outcome, idle bool, err error) {
+// Idle reports whether Run would have nothing to do, judging by the catalog and the clones in a view of
+// the pool. The outcome is complete only if idle is true.
+func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen *inventory.View) (o Outcome, idle bool, err error) {
 	now := time.Now()
 	if now.Sub(p.listed) > refusedFor {
 		// Expire the cache: a snapshot may have different holds although their number is unchanged.
 		p.holds, p.listed = nil, now
 	}
 	o.Left = p.cfg.Catalog.Versions()
-	in, err := p.gather(ctx, a, o.Left, seen.clonesOf(p.cfg.Dataset), now)
+	in, err := p.gather(ctx, a, o.Left, seen.Clones(p.cfg.Dataset), now)
 	if err != nil {
 		return o, false, err
 	}
@@ -198,7 +198,7 @@ func (p *Pruner) HoldsChanged() { p.holds = nil }
 // keeps too much, never too little. If Run fails, the outcome shows how far it got.
 func (p *Pruner) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.History) (Outcome, error) {
 	o, now := Outcome{Left: versions}, time.Now()
-	clones, err := p.clones(ctx, now)
+	clones, err := p.clones(ctx)
 	if err != nil {
 		return o, err
 	}
@@ -236,12 +236,15 @@ func (p *Pruner) versions(ctx context.Context) (zfs.History, error) {
 }
 
 // clones returns the clones of the dataset's snapshots, by snapshot name.
-func (p *Pruner) clones(ctx context.Context, now time.Time) (map[string][]string, error) {
-	if p.cfg.Survey == nil {
+func (p *Pruner) clones(ctx context.Context) (map[string][]string, error) {
+	if p.cfg.Inventory == nil {
 		return nil, nil
 	}
-	seen, err := p.cfg.Survey.Since(ctx, now.Add(-surveyAge))
-	return seen.clonesOf(p.cfg.Dataset), err
+	seen, err := p.cfg.Inventory.Datasets(ctx, clonesAge, p.cfg.Dataset)
+	if err != nil {
+		return nil, fmt.Errorf("list clones: %w", err)
+	}
+	return seen.Clones(p.cfg.Dataset), nil
 }
 
 // inputFromAssignment builds the part of the input that needs no call to the storage.

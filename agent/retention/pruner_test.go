@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	tarnv1 "tarn/proto/tarn/v1"
-
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
 )
@@ -101,7 +101,9 @@ func TestWhatCannotGoIsLeftAlone(t *testing.T) {
 		r := newRig(t)
 		r.snapshots("tarn.0", "tarn.1", "tarn.2", "tarn.3")
 		check(t, r.fs.Clone(t.Context(), testDataset+"@tarn.1", testPool+"/clone", nil))
-		preview, err := r.pruner.Preview(t.Context(), r.a, nil)
+		seen, err := inventory.New(r.fs, testRoot).Whole(t.Context())
+		check(t, err)
+		preview, err := r.pruner.Preview(t.Context(), r.a, nil, seen)
 		if check(t, err); preview.GetSnapshots()[1].GetGoes() || preview.GetSnapshots()[1].GetCauses()[0].GetDetail() != testPool+"/clone" {
 			t.Errorf("the dry run says %v", preview)
 		}

@@ -92,7 +92,7 @@ func beforeJumps(judged []judgement) map[zfs.GUID]bool {
 // Sheddable returns the snapshots that Shed would destroy if the dataset had these versions.
 func (p *Pruner) Sheddable(ctx context.Context, a *tarnv1.Assignment, versions zfs.History, s Shortage) ([]zfs.Version, error) {
 	now := time.Now()
-	clones, err := p.clones(ctx, now)
+	clones, err := p.clones(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -10,9 +10,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
-	"tarn/agent/replicate"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -46,8 +46,8 @@ type Input struct {
 	// Datasets are sorted by name, and include the root. They may be those of the whole pool.
 	Datasets []zfs.Dataset
 	Volumes  []Volume
-	// Shared has the datasets that ZFS exports by itself, and would go on exporting.
-	Shared map[string][]string
+	// Properties are those of the datasets, by name. They may be missing.
+	Properties map[string]zfs.Properties
 	// Members are by replica.
 	Members map[string]Member
 	// Assigned reports whether a replica of any share is assigned to this host.
@@ -127,7 +127,7 @@ func leaves(a *tarnv1.Assignment) bool {
 
 func (s *surveyor) visit(d zfs.Dataset) {
 	name, inside := strings.CutPrefix(d.Name, s.Root+"/")
-	member, waiting := s.Members[replicate.PlacedBy(d, s.Base)].Assignment, s.byName[d.Name]
+	member, waiting := s.Members[inventory.PlacedBy(d, s.Base)].Assignment, s.byName[d.Name]
 	if member == nil && !leaves(waiting) {
 		member = waiting
 	}
@@ -140,7 +140,7 @@ func (s *surveyor) visit(d zfs.Dataset) {
 		s.visitMember(d, member, name, inside)
 	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/") || isPast(d.Name) && !isPast(s.Root):
 	case s.excludes(d.Name, d.User[naming.Exclude].Value):
-		s.excluded[d.Name] = !replicate.IsContainer(d) || s.excluded[path.Dir(d.Name)]
+		s.excluded[d.Name] = !inventory.IsContainer(d) || s.excluded[path.Dir(d.Name)]
 		if s.Excluded != nil {
 			s.Excluded(d)
 		}
@@ -148,7 +148,7 @@ func (s *surveyor) visit(d zfs.Dataset) {
 		s.blocked[d.Name] = true
 	case waiting != nil:
 		s.block(d.Name, "has the name of a former member, whose copies are not put aside yet", "wait for their hosts")
-	case replicate.IsContainer(d) && replicate.PlacedBy(d, s.Base) == "":
+	case inventory.IsContainer(d) && inventory.PlacedBy(d, s.Base) == "":
 		s.out.ContainerCount++
 		s.visitContainer(d, name)
 	default:
@@ -183,7 +183,7 @@ func (s *surveyor) visitContainer(d zfs.Dataset, name string) {
 func (s *surveyor) visitMember(d zfs.Dataset, a *tarnv1.Assignment, name string, inside bool) {
 	s.seen[a.GetReplicaId()] = true
 	switch {
-	case replicate.Excluded(d):
+	case inventory.Excluded(d):
 		s.out.Departed = append(s.out.Departed, a.GetShareId())
 	case !inside:
 		s.block(d.Name, "was moved out of the tree "+s.Root+", and is still copied as its member "+a.GetMemberName(), "move it back")
@@ -217,9 +217,9 @@ func (s *surveyor) visitNew(d zfs.Dataset, name string) {
 
 // obstacle returns why a dataset cannot become a member, and the remedy; "" if it can.
 func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
-	word, id := display.ShellWord(d.Name), replicate.PlacedBy(d, s.Base)
+	word, id := display.ShellWord(d.Name), inventory.PlacedBy(d, s.Base)
 	// A member that a forced promotion left behind is neither mounted nor writable.
-	returns := id != "" && !s.Assigned(id) && replicate.WasOwner(d) || id == "" && replicate.WasFenced(d)
+	returns := id != "" && !s.Assigned(id) && inventory.WasOwner(d) || id == "" && inventory.WasFenced(d)
 	switch {
 	case id != "" && !returns:
 		return "belongs to the replica " + id + " of another share", "it stays with that share; `zfs rename` can move it out of this tree"
@@ -236,8 +236,8 @@ func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 		return "is not mounted", "`zfs mount " + word + "`"
 	case d.ReadOnly && !returns:
 		return "is read-only, and tarn would make it writable", "`zfs set readonly=off " + word + "`"
-	case len(s.Shared[d.Name]) > 0:
-		return "is exported by ZFS, which tarn would switch off", "`zfs set " + s.Shared[d.Name][0] + "=off " + word + "`, and let its clients in with `tarn access allow`"
+	case len(s.exports(d.Name)) > 0:
+		return "is exported by ZFS, which tarn would switch off", "`zfs set " + s.exports(d.Name)[0] + "=off " + word + "`, and let its clients in with `tarn access allow`"
 	case len(d.Name) > longestName:
 		return fmt.Sprintf("has a name of more than %d bytes, which leaves no room for those of snapshots", longestName), "rename it"
 	case len(d.Mountpoint) > 1024 || d.Mountpoint != path.Clean(d.Mountpoint) || strings.ContainsFunc(d.Mountpoint, unicode.IsControl):
@@ -248,6 +248,16 @@ func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 		return fmt.Sprintf("would be one more than the %d members that a group can have", maxMembers), "replicate parts of the tree as groups of their own"
 	}
 	return "", ""
+}
+
+// exports returns the properties by which ZFS would go on exporting a dataset. The export of a root that is a member
+// ends with its adoption, also for those that inherit it.
+func (s *surveyor) exports(dataset string) []string {
+	names, inherited := s.Properties[dataset].Exports()
+	if dataset == s.Root && !s.Tree.GetContainer() || inherited && dataset != s.Root && (names == nil || s.exports(path.Dir(dataset)) == nil) {
+		return nil
+	}
+	return names
 }
 
 // isSystem reports whether a dataset is at a path of the operating system without having been asked for.
@@ -262,7 +272,7 @@ func isOff(value string) bool {
 
 // excludes reports whether a dataset is excluded by its property or, without that, by a pattern. It counts it.
 func (s *surveyor) excludes(dataset, property string) bool {
-	excluded := replicate.IsOn(property)
+	excluded := inventory.IsOn(property)
 	for name := strings.TrimPrefix(dataset, s.Root+"/"); name != "." && !excluded && !isOff(property); name = path.Dir(name) {
 		excluded = slices.ContainsFunc(s.Tree.GetExclude(), func(pattern string) bool {
 			matches, _ := path.Match(pattern, name) // the control plane has checked the pattern

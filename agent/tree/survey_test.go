@@ -60,7 +60,7 @@ func TestNoDatasetIsLeftOutSilently(t *testing.T) {
 	} {
 		unfit := mounted("p/t/a", change)
 		in := input(unfit, mounted(unfit.Name+"/child"), mounted("p/t/b"))
-		in.Shared, in.Predates = map[string][]string{"p/t/a name": {"sharenfs"}}, func(d zfs.Dataset) bool { return d.GUID == 1 }
+		in.Properties, in.Predates = map[string]zfs.Properties{"p/t/a name": {"sharenfs": {Value: "on", Source: zfs.SourceLocal}}}, func(d zfs.Dataset) bool { return d.GUID == 1 }
 		got, _ := Survey(in)
 		if all := got.GetObstacles(); len(all) != 1 || !strings.Contains(all[0], want) || !slices.Equal(found(got), []string{"b"}) {
 			t.Errorf("want one obstacle with %q, and b as a member: %v", want, got)

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/cadence"
+	"tarn/agent/inventory"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
 	"tarn/controlplane/identity"
@@ -95,7 +96,8 @@ func (h *host) start() {
 	h.must(err)
 	feed, err := stream.NewFeed(stream.FeedConfig{Client: client, Logger: log})
 	h.must(err)
-	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Root: h.root(), Board: board, Logger: log, Sync: h.sync})
+	seen := inventory.New(h.fs, h.root())
+	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Inventory: seen, Board: board, Logger: log, Sync: h.sync})
 	h.must(err)
 	server, err := stream.NewServer(stream.Config{
 		Engine: h.fs, Board: board, Logger: log,
@@ -107,6 +109,7 @@ func (h *host) start() {
 	})
 	h.must(err)
 	h.worker, err = replicate.NewWorker(replicate.Config{
+		Inventory: seen,
 		ReplicaID: h.replica, ShareID: h.share, Pool: h.pool, Base: base, Engine: h.engine, Source: client, Feed: feed, Board: board,
 		Cadence: cadence, Exports: noExports{}, Lease: h.lease, Publish: func(*tarnv1.ReplicaReport) {}, Lacks: h.lacks, Settle: server.Settle, Logger: log,
 		Hooks: replicate.Hooks{Step: h.stepped, Bytes: h.moved},

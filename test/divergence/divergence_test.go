@@ -15,8 +15,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/cadence"
+	"tarn/agent/divergent"
+	"tarn/agent/inventory"
 	"tarn/agent/replicate"
-	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -59,7 +60,7 @@ func (h *host) must(err error) {
 
 func (h *host) root() string             { return h.pool.Name + "/tarn" }
 func (h *host) dataset() string          { return h.root() + "/" + replica }
-func (h *host) copies() replicate.Copies { return replicate.NewCopies(h.fs, h.root()) }
+func (h *host) copies() divergent.Copies { return divergent.New(h.fs, h.root()) }
 
 func marks(role string) map[string]string {
 	return map[string]string{
@@ -251,12 +252,14 @@ func (h *host) worker() *replicate.Worker {
 	caps, err := h.fs.Capabilities(h.t.Context())
 	h.must(err)
 	board := stream.NewBoard()
-	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Root: h.root(), Board: board, Logger: log})
+	seen := inventory.New(h.fs, h.root())
+	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Inventory: seen, Board: board, Logger: log})
 	h.must(err)
 	w, err := replicate.NewWorker(replicate.Config{
+		Inventory: seen,
 		ReplicaID: replica, ShareID: share, Pool: h.pool.Name, Base: "tarn", Engine: engine, Source: nobody{}, Feed: nobody{}, Board: board,
 		Cadence: cadence, Exports: nobody{}, Lease: nobody{}, Publish: func(*tarnv1.ReplicaReport) {}, Logger: log, KeepRecent: 1,
-		Survey: retention.NewSurvey(h.fs, h.root()), Lacks: replicate.LacksOf(caps),
+		Lacks: replicate.LacksOf(caps),
 	})
 	h.must(err)
 	w.Assign(h.assignment(nil))

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/agent/lease"
 	"tarn/agent/naming"
 	"tarn/agent/replicate"
@@ -111,7 +112,7 @@ type unusedSource struct {
 func (m *machine) worker(key workKey, b *box, asg *tarnv1.Assignment) replicate.Stepper {
 	w, err := replicate.NewStepper(replicate.Config{
 		ReplicaID: b.name, ShareID: modelShare, Pool: modelPool, Base: modelBase, Engine: b, Source: unusedSource{}, Feed: unusedSource{},
-		Board: m.board, Cadence: m.cadence, Exports: b, Lease: leaseWord(key.lease), Publish: func(*tarnv1.ReplicaReport) {},
+		Board: m.board, Cadence: m.cadence, Inventory: inventory.New(b, modelPool+"/"+modelBase), Exports: b, Lease: leaseWord(key.lease), Publish: func(*tarnv1.ReplicaReport) {},
 		Logger: slog.New(slog.DiscardHandler),
 	}, asg, key.mem.expand(), modelDatasetGUID)
 	if err != nil {

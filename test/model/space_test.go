@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tarn/agent/cadence"
+	"tarn/agent/inventory"
 	"tarn/agent/stream"
 )
 
@@ -33,7 +34,7 @@ func newMachine(o options, r *rules) *machine {
 		board: stream.NewBoard(), wait: uint8(r.leaseWait),
 	}
 	var err error
-	m.cadence, err = cadence.New(cadence.Config{Engine: &box{}, Root: modelPool, Board: m.board, Logger: slog.New(slog.DiscardHandler)})
+	m.cadence, err = cadence.New(cadence.Config{Engine: &box{}, Inventory: inventory.New(&box{}, modelPool), Board: m.board, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		panic(err)
 	}

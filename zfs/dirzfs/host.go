@@ -167,9 +167,6 @@ func (h *Host) Sync(ctx context.Context, name string) error {
 // Damage always returns nil. Corruption is detected when the data are read.
 func (h *Host) Damage(context.Context, string) ([]zfs.Damage, error) { return nil, nil }
 
-// Shared always returns nil, because this engine exports nothing itself.
-func (h *Host) Shared(context.Context, string) (map[string][]string, error) { return nil, nil }
-
 // LoadKey returns zfs.ErrUnsupported, because this engine has no encryption.
 func (h *Host) LoadKey(ctx context.Context, name, _ string) (err error) {
 	defer h.meter.Time(&ctx, "load_key", &err)()

@@ -4,24 +4,24 @@ import (
 	"testing"
 	"time"
 
-	"tarn/agent/retention"
+	"tarn/agent/inventory"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
 )
 
-// TestSurveyTellsWhatIsMounted: what somebody else mounts or unmounts is looked at, unless
+// TestInventoryTellsWhatIsMounted: what somebody else mounts or unmounts is looked at, unless
 // it was done here after the listing began.
-func TestSurveyTellsWhatIsMounted(t *testing.T) {
+func TestInventoryTellsWhatIsMounted(t *testing.T) {
 	fs := memzfs.New(1, testPool)
 	for _, name := range []string{"a", "b"} {
 		check(t, fs.Create(t.Context(), testRoot+"/"+name, nil, true))
 	}
 	check(t, fs.Mount(t.Context(), testRoot+"/a"))
 	before := time.Now()
-	seen, err := retention.NewSurvey(fs, testRoot).Since(t.Context(), before)
+	seen, err := inventory.New(fs, testRoot).Datasets(t.Context(), inventory.Fresh)
 	check(t, err)
-	if !seen.Datasets[testRoot+"/a"].Mounted || seen.Datasets[testRoot+"/b"].Mounted {
-		t.Errorf("mounted are %v", seen.Datasets)
+	if !seen.Named(testRoot+"/a").Mounted || seen.Named(testRoot+"/b").Mounted {
+		t.Errorf("mounted are %v", seen.All)
 	}
 	w := &Worker{s: state{f: facts{ds: &zfs.Dataset{Mounted: true}}, mountedAt: before.Add(-time.Second)}}
 	if w.remounted(true, seen.Begun) || !w.remounted(false, seen.Begun) {

@@ -1,6 +1,7 @@
-package replicate
+package adoption
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/retention"
@@ -22,91 +24,87 @@ import (
 // maxForeseen limits the GUIDs in a finding, like those in a request for a stream.
 const maxForeseen = 4096
 
-// Foresee is a dry run of an adoption: it describes the dataset and any obstacle that a Worker would
-// meet, and changes nothing. Of c it uses Engine, Pool, Base, Places, Assigned, Unprivileged and Lacks.
-func Foresee(ctx context.Context, c Config, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+// Host has the parts of an agent that a preview reads.
+type Host struct {
+	Engine home.Engine
+	Places home.Places
+	// Base is POOL/BASE. Assigned is the argument of Look.
+	Base     string
+	Assigned func(replicaID string) string
+	// Unprivileged and NoPaths are those of home.Config.
+	Unprivileged, NoPaths bool
+}
+
+// Foresee is a dry run of an adoption: it describes the dataset and any obstacle.
+func (h Host) Foresee(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	name := q.GetDataset()
 	if err := zfs.ValidateDataset(name); err != nil {
 		return nil, fmt.Errorf("check name: %w", err)
 	}
-	s := &state{l: layout{pool: c.Pool, base: c.Base}, a: &tarnv1.Assignment{
-		ManagedFrom: name, SizeGib: q.GetSizeGib(), Role: tarnv1.Role_ROLE_ACTIVE, Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan(), Path: q.GetPath(),
-	}}
-	if q.GetTree() != nil {
-		s.a.GroupId = "preview"
-	}
-	if q.GetCreate() || q.GetInPlace() && !strings.HasPrefix(name, s.l.root()+"/") {
-		s.l.place = name
-	}
-	if q.GetSecondary() {
-		s.a.Role = tarnv1.Role_ROLE_SECONDARY
-	}
-	var err error
-	if s.f.former, err = lookFormer(ctx, c.Engine, name); err != nil {
-		return nil, err
-	}
+	t := Terms{Base: h.Base, Path: q.GetPath(), SizeGiB: q.GetSizeGib(), Secondary: q.GetSecondary(), Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan()}
+	t.InPlace = q.GetCreate() || q.GetInPlace() && !strings.HasPrefix(name, h.Base+"/")
+	t.InTree = t.InPlace && q.GetTree() != nil
+	c, err := Look(ctx, h.Engine, h.Base, name, h.Assigned)
 	switch {
-	case q.GetCreate() && s.f.former != nil:
+	case err != nil:
+		return nil, err
+	case q.GetCreate() && c != nil:
 		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s exists already, and is not taken as the copy", name)}, nil
 	case q.GetCreate():
-		return foreseePlace(ctx, c, s, &tarnv1.ManageFinding{})
-	case s.f.former == nil:
+		return h.foreseePlace(ctx, t, place.Place{Dataset: name, Path: t.Path}, &tarnv1.ManageFinding{})
+	case c == nil:
 		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s does not exist on this host: name one that does", name)}, nil
-	case s.inPlace() && !q.GetSecondary() && !c.Lacks.MountProperties:
-		s.a.Path = PathOf(s.f.former.ds)
+	case t.InPlace && !t.Secondary && !h.NoPaths:
+		t.Path = inventory.PathOf(c.Dataset)
 	}
-	s.f.former.findStray(s.l.root(), c.Assigned)
-	out, err := describeFormer(ctx, c, s)
-	if err != nil || !s.inPlace() {
+	out, err := h.describe(ctx, t, c)
+	if err != nil || !t.InPlace {
 		return out, err
 	}
-	return foreseePlace(ctx, c, s, out)
+	return h.foreseePlace(ctx, t, place.Place{Dataset: name, Path: PathFor(c.Dataset, t.Path)}, out)
 }
 
-// foreseePlace adds to out the name and path of a replica in place, and the reason if they would be refused.
-func foreseePlace(ctx context.Context, c Config, s *state, out *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
-	out.InPlace, out.Path = true, s.a.GetPath()
-	if out.GetObstacle() != "" {
+// foreseePlace adds to out the path of a replica in place, and the reason if p would be refused.
+func (h Host) foreseePlace(ctx context.Context, t Terms, p place.Place, out *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
+	if out.InPlace, out.Path = true, t.Path; out.GetObstacle() != "" {
 		return out, nil
 	}
-	err := c.Places.Check(ctx, place.Place{Dataset: s.l.place, Path: s.wantedPath(), Tree: s.a.GetGroupId()})
+	if t.InTree {
+		p.Tree = "preview"
+	}
+	err := h.Places.Check(ctx, p)
 	if why, refused := errors.AsType[place.Refusal](err); refused {
 		out.Obstacle, err = why.Error(), nil
 	}
 	return out, err
 }
 
-// describeFormer describes the dataset that s would adopt.
-func describeFormer(ctx context.Context, c Config, s *state) (*tarnv1.ManageFinding, error) {
-	e, name := c.Engine, s.a.GetManagedFrom()
-	d := s.f.former.ds
+func (h Host) describe(ctx context.Context, t Terms, c *Candidate) (*tarnv1.ManageFinding, error) {
+	e, name, d := h.Engine, c.Name, c.Dataset
 	like, err := home.ReadOriginal(ctx, e, d)
 	if err != nil {
 		return nil, err
 	}
 	out := &tarnv1.ManageFinding{
-		Obstacle: s.adoptionObstacle().Error(), UsedBytes: d.Used, SizeGib: s.a.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
-		RenamedBelow: s.l.root(), SwitchedOff: like.Exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
+		Obstacle: t.Check(c).Error(), UsedBytes: d.Used, SizeGib: cmp.Or(t.SizeGiB, SizeGiB(&d)), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
+		RenamedBelow: h.Base, SwitchedOff: like.Exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
 	}
 	if d.Encrypted && d.EncryptionRoot == d.Name {
 		out.KeyLocation = strings.ToValidUTF8(d.KeyLocation, "?")
-	}
-	if out.SizeGib == 0 {
-		out.SizeGib = foundSize(&d)
 	}
 	versions, err := e.Versions(ctx, name)
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	if err := addAccess(ctx, c, s, out); err != nil {
+	if err := h.addAccess(ctx, t, name, out); err != nil {
 		return nil, err
 	}
 	addSnapshots(out, versions)
-	if !s.following() {
+	if !t.Secondary {
 		addBookmarks(out, versions)
 	}
-	if s.following() && out.GetSnapshots() == 0 && out.GetObstacle() == "" {
-		out.Obstacle = unfitf("dataset %s has no snapshot: there is nothing to go on from", name).Error()
+	if t.Secondary && out.GetSnapshots() == 0 && out.GetObstacle() == "" {
+		out.Obstacle = Obstaclef("dataset %s has no snapshot: there is nothing to go on from", name).Error()
 	}
 	return out, nil
 }
@@ -134,10 +132,10 @@ func addBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 
 // addAccess adds to out the properties that control access to the files (sharenfs, acltype, setuid
 // and devices), including inherited ones.
-func addAccess(ctx context.Context, c Config, s *state, out *tarnv1.ManageFinding) error {
-	e, name := c.Engine, s.a.GetManagedFrom()
+func (h Host) addAccess(ctx context.Context, t Terms, name string, out *tarnv1.ManageFinding) error {
+	e := h.Engine
 	shared, err := home.GetKnown(ctx, e, name, zfs.PropShareNFS)
-	if v := shared[zfs.PropShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, zfs.PropShareNFS) {
+	if v := shared[zfs.PropShareNFS].Value; v != "" && v != "off" && v != "-" && !slices.Contains(out.SwitchedOff, zfs.PropShareNFS) {
 		out.SwitchedOff = append(out.SwitchedOff, zfs.PropShareNFS)
 	}
 	acl, unread := home.GetKnown(ctx, e, name, "acltype")
@@ -146,7 +144,7 @@ func addAccess(ctx context.Context, c Config, s *state, out *tarnv1.ManageFindin
 	}
 	rights, hidden := home.GetKnown(ctx, e, name, zfs.PropSetuid, zfs.PropDevices)
 	for _, prop := range slices.Sorted(maps.Keys(rights)) {
-		if p := rights[prop]; p.Value == on && !home.KeepsRight(p, c.Unprivileged, s.inPlace() && !s.following()) {
+		if p := rights[prop]; p.Value == "on" && !home.KeepsRight(p, h.Unprivileged, t.InPlace && !t.Secondary) {
 			out.SuspendedProperties = append(out.SuspendedProperties, prop)
 		}
 	}
@@ -158,17 +156,17 @@ const maxQuotas = 10
 
 // ForeseeHistory adds to found the number of snapshots that the policy of q would remove from the dataset or
 // its tree, and the quotas that its history would count towards.
-func ForeseeHistory(ctx context.Context, e retention.SurveyEngine, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) error {
+func ForeseeHistory(ctx context.Context, e inventory.Engine, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) error {
 	root := q.GetDataset()
 	pool, _, _ := strings.Cut(root, "/")
 	list, err := e.Datasets(ctx, pool)
 	versions, unread := e.VersionsBelow(ctx, root)
-	if err = errors.Join(err, ignore(unread, zfs.ErrNotExist)); err != nil {
+	if err = errors.Join(err, zfs.Ignore(unread, zfs.ErrNotExist)); err != nil {
 		return fmt.Errorf("list snapshots and quotas: %w", err)
 	}
 	expiring := 0
 	for _, d := range list {
-		inside := strings.HasPrefix(d.Name+"/", root+"/") && !Excluded(d)
+		inside := strings.HasPrefix(d.Name+"/", root+"/") && !inventory.Excluded(d)
 		if inside {
 			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(d.Local(naming.MarkReceived)), time.Now())
 		}

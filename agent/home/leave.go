@@ -1,16 +1,15 @@
-package replicate
+package home
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path"
 	"slices"
 	"strings"
 
-	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -47,14 +46,14 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 		return d.Local(naming.MarkFrom)
 	}
 	slices.SortStableFunc(list, func(a, b zfs.Dataset) int {
-		return cmp.Or(strings.Compare(future(a), future(b)), cmp.Compare(marksOf(b).epoch, marksOf(a).epoch))
+		return cmp.Or(strings.Compare(future(a), future(b)), cmp.Compare(inventory.MarksOf(b).Epoch, inventory.MarksOf(a).Epoch))
 	})
 	for _, d := range list {
-		m, from := marksOf(d), d.Local(naming.MarkFrom)
-		l := Leaving{Dataset: d, Name: d.Name, Active: m.role == rolePrimary, AsBefore: m.role == "" && from != ""}
+		m, from := inventory.MarksOf(d), d.Local(naming.MarkFrom)
+		l := Leaving{Dataset: d, Name: d.Name, Active: m.Role == inventory.RolePrimary, AsBefore: m.Role == "" && from != ""}
 		switch dir := path.Base(path.Dir(d.Name)); {
-		case m.replica == "" || dir == stagingDir:
-		case dir == divergentDir:
+		case m.Replica == "" || dir == inventory.StagingDir:
+		case dir == inventory.DivergentDir:
 			aside = append(aside, d.Name)
 		case from == "" || d.Local(naming.MarkPlace) != "" || taken[from] || !taken[path.Dir(from)]:
 			all = append(all, l)
@@ -73,17 +72,17 @@ func (l Leaving) Stays() bool { return l.Active && l.InPlace() }
 func (l Leaving) InPlace() bool { return l.Dataset.Local(naming.MarkPlace) != "" }
 
 // ShareID returns the share in the dataset's marks.
-func (l Leaving) ShareID() string { return marksOf(l.Dataset).share }
+func (l Leaving) ShareID() string { return inventory.MarksOf(l.Dataset).Share }
 
 // ReplicaID returns the replica in the dataset's marks.
 func (l Leaving) ReplicaID() string {
-	return strings.TrimPrefix(marksOf(l.Dataset).replica, naming.ReleasedPrefix)
+	return strings.TrimPrefix(inventory.MarksOf(l.Dataset).Replica, naming.ReleasedPrefix)
 }
 
 // LosesExports reports whether the dataset had sharenfs or sharesmb before its adoption, and does not get them back.
 // Clients of the share would otherwise be served an outdated copy.
 func (l Leaving) LosesExports() bool {
-	before, _ := home.OriginalOf(l.Dataset) // GiveBack reports a damaged mark
+	before, _ := OriginalOf(l.Dataset) // GiveBack reports a damaged mark
 	return !l.Active && !l.AsBefore && before.Props[zfs.PropReadOnly] != on && len(before.Exports()) > 0
 }
 
@@ -93,7 +92,7 @@ func (l Leaving) Base() string {
 	switch {
 	case l.InPlace():
 		return path.Join(pool, l.Dataset.Local(naming.MarkPlace))
-	case path.Base(l.Dataset.Name) == marksOf(l.Dataset).replica:
+	case path.Base(l.Dataset.Name) == inventory.MarksOf(l.Dataset).Replica:
 		return path.Dir(l.Dataset.Name)
 	}
 	return ""
@@ -109,17 +108,17 @@ func GiveBack(ctx context.Context, e Engine, all []Leaving) (unmounted []error, 
 	}
 	for i, l := range all { // a parent's properties may remount its children, so none is mounted before all have theirs
 		if failed[i] == nil {
-			all[i].Dataset, failed[i] = l.worker(e).home().GiveBack(ctx, l.Dataset, l.Name)
+			all[i].Dataset, failed[i] = l.home(e).GiveBack(ctx, l.Dataset, l.Name)
 		}
 	}
 	for i, l := range all {
-		if failed[i] == nil && home.WasMounted(l.Dataset) {
+		if failed[i] == nil && WasMounted(l.Dataset) {
 			if failed[i] = e.Mount(ctx, l.Name); failed[i] != nil && !l.Active {
 				unmounted, failed[i] = append(unmounted, failed[i]), nil
 			}
 		}
 		if failed[i] == nil {
-			failed[i] = home.Unmark(ctx, e, l.Dataset)
+			failed[i] = Unmark(ctx, e, l.Dataset)
 		}
 		if failed[i] != nil {
 			err = errors.Join(err, fmt.Errorf("give %s back: %w", l.Name, failed[i]))
@@ -128,21 +127,19 @@ func GiveBack(ctx context.Context, e Engine, all []Leaving) (unmounted []error, 
 	return unmounted, err
 }
 
-// worker returns a Worker that never runs, for the steps that leaving has in common with unmanaging.
-func (l Leaving) worker(e Engine) *Worker {
-	id := l.ReplicaID()
-	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, l: layout{replica: id}, log: slog.New(slog.DiscardHandler)}
+func (l Leaving) home(e Engine) Home {
+	c := Config{Engine: e, Replica: l.ReplicaID()}
 	if l.InPlace() {
-		w.l.place = l.Dataset.Name
+		c.Dataset = l.Dataset.Name
 	}
-	return w
+	return Of(c)
 }
 
 // prepare removes tarn's holds, bookmarks and partial receive, records the properties that the dataset is to have,
 // and unmounts it unless it stays.
 func (l Leaving) prepare(ctx context.Context, e Engine) error {
 	d := l.Dataset
-	untouched := l.AsBefore || strings.HasPrefix(marksOf(d).replica, naming.ReleasedPrefix)
+	untouched := l.AsBefore || strings.HasPrefix(inventory.MarksOf(d).Replica, naming.ReleasedPrefix)
 	if !untouched {
 		if d.ResumeToken != "" {
 			if err := e.AbortReceive(ctx, d.Name); err != nil {
@@ -150,7 +147,10 @@ func (l Leaving) prepare(ctx context.Context, e Engine) error {
 			}
 		}
 		versions, err := e.Versions(ctx, d.Name)
-		if err = cmp.Or(err, l.worker(e).untie(ctx, versions, func(zfs.Version) bool { return true }), l.settle(ctx, e)); err != nil {
+		for _, v := range versions {
+			err = errors.Join(err, Untie(ctx, e, v, l.ReplicaID()))
+		}
+		if err = cmp.Or(err, l.settle(ctx, e)); err != nil {
 			return err
 		}
 	}
@@ -164,17 +164,17 @@ func (l Leaving) prepare(ctx context.Context, e Engine) error {
 // leaving, so that GiveBack applies them.
 func (l Leaving) settle(ctx context.Context, e Engine) error {
 	d := l.Dataset
-	to, err := home.OriginalOf(d)
+	to, err := OriginalOf(d)
 	if err != nil {
 		return err
 	}
 	wasCopy := d.Local(naming.MarkWas) != "" && to.Props[zfs.PropReadOnly] == on
 	if l.Name != d.Local(naming.MarkFrom) || l.Stays() && d.Mountpoint != to.Path { // it keeps its current mountpoint
-		now, err := home.ReadOriginal(ctx, e, d)
+		now, err := ReadOriginal(ctx, e, d)
 		if err != nil {
 			return err
 		}
-		to = home.Original{Props: map[string]string{zfs.PropReadOnly: off}, Path: d.Mountpoint, Mounted: true} // it would inherit readonly=on from its parent
+		to = Original{Props: map[string]string{zfs.PropReadOnly: off}, Path: d.Mountpoint, Mounted: true} // it would inherit readonly=on from its parent
 		for _, name := range []string{zfs.PropMountpoint, zfs.PropShareNFS, zfs.PropShareSMB} {
 			if own := now.Props[name]; own != "" {
 				to.Props[name] = own
@@ -191,7 +191,7 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 		to.Props[zfs.PropReadOnly] = off
 	}
 	// The copy of a member may have been unmounted with its parent before its state was recorded.
-	automatic := TreeOf(d) != "" && cmp.Or(to.Props[zfs.PropCanMount], on) == on
+	automatic := inventory.TreeOf(d) != "" && cmp.Or(to.Props[zfs.PropCanMount], on) == on
 	to.Mounted = (to.Mounted || l.Active || automatic) && to.Path != "" && (!d.Encrypted || d.KeyLoaded)
 	return e.Set(ctx, d.Name, map[string]string{naming.MarkWas: to.String()})
 }

@@ -1,4 +1,5 @@
-package replicate
+// Package divergent inspects and purges the datasets that were put aside because they differ from their share.
+package divergent
 
 import (
 	"context"
@@ -6,57 +7,36 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
-// CopyOf describes a dataset that is a finished divergent copy, and returns nil for any other dataset.
-// It uses only locally set marks.
-func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
-	m := marksOf(d)
-	if m.role != roleDivergent || m.replica == "" || isPlaceholder(d) || path.Base(path.Dir(d.Name)) != divergentDir {
-		return nil
-	}
-	c := &tarnv1.DivergentCopy{
-		Dataset: d.Name, Epoch: m.epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.share, ReplicaId: m.replica, GroupId: TreeOf(d),
-		FormerDataset: strings.ToValidUTF8(d.Local(naming.MarkFormer), ""),
-		Reason:        tarnv1.DivergentReason(tarnv1.DivergentReason_value["DIVERGENT_REASON_"+strings.ToUpper(d.Local(naming.MarkReason))]),
-	}
-	if n, err := strconv.ParseUint(d.Local(naming.MarkBase), 10, 64); err == nil {
-		c.BaseGuid = n
-	}
-	if at, err := time.Parse(time.RFC3339, d.Local(naming.MarkSince)); err == nil {
-		c.CreatedAt = timestamppb.New(at)
-	}
-	return c
-}
-
-// UnknownOf describes, from its marks, the dataset of a replica that is not assigned to this host.
-func UnknownOf(d zfs.Dataset) *tarnv1.UnknownReplica {
-	m := marksOf(d)
-	pool, _, _ := strings.Cut(d.Name, "/")
-	return &tarnv1.UnknownReplica{
-		ReplicaId: m.replica, ShareId: m.share, Pool: pool, Dataset: d.Name, Epoch: m.epoch, Primary: m.role == rolePrimary, UsedBytes: d.Used,
-	}
-}
-
 // Errors of showing or purging a divergent copy.
 var (
 	errNoCopy   = errors.New("no divergent copy of this GUID is on this host")
-	errNotACopy = errors.New("the dataset of this GUID is not a divergent copy, or of another replica: tarn does not touch it")
-	errRootGone = errors.New("the dataset above all replicas is missing: is the pool imported?")
+	ErrNotACopy = errors.New("the dataset of this GUID is not a divergent copy, or of another replica: tarn does not touch it")
+	ErrRootGone = errors.New("the dataset above all replicas is missing: is the pool imported?")
 )
 
 // maxCopySnapshots limits the snapshots that Detail lists.
 const maxCopySnapshots = 2048
+
+// Engine is the part of the storage that Copies use.
+type Engine interface {
+	home.Engine
+	Promote(ctx context.Context, name string) error
+	Destroy(ctx context.Context, name string) error
+	RenameSnapshot(ctx context.Context, dataset, from, to string) error
+	DestroySnapshots(ctx context.Context, dataset string, names ...string) error
+}
 
 // Copies inspects and purges the divergent copies of one pool, including those whose replica is gone.
 // It is safe for concurrent use, also while the replicas' workers run.
@@ -65,14 +45,14 @@ type Copies struct {
 	root   string // dataset above all replicas
 }
 
-// NewCopies returns the Copies for the datasets below root, which has the form pool/base.
-func NewCopies(engine Engine, root string) Copies { return Copies{engine: engine, root: root} }
+// New returns the Copies for the datasets below root, which has the form pool/base.
+func New(engine Engine, root string) Copies { return Copies{engine: engine, root: root} }
 
 // find returns the dataset with the given GUID, or nil, and all datasets of the pool.
 func (c Copies) find(ctx context.Context, guid zfs.GUID) (found *zfs.Dataset, all []zfs.Dataset, err error) {
 	all, err = c.engine.Datasets(ctx, path.Dir(c.root)) // a replica in place may be a clone, too
 	if errors.Is(err, zfs.ErrNotExist) || err == nil && !slices.ContainsFunc(all, func(d zfs.Dataset) bool { return d.Name == c.root }) {
-		return nil, nil, fmt.Errorf("%s: %w", c.root, errRootGone)
+		return nil, nil, fmt.Errorf("%s: %w", c.root, ErrRootGone)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("list datasets: %w", err)
@@ -95,9 +75,9 @@ func (c Copies) Detail(ctx context.Context, guid zfs.GUID) (*tarnv1.DivergentDet
 	if d == nil {
 		return nil, fmt.Errorf("%w: %w", errNoCopy, zfs.ErrNotExist)
 	}
-	out := &tarnv1.DivergentDetail{Copy: CopyOf(*d), Origin: d.Origin}
+	out := &tarnv1.DivergentDetail{Copy: inventory.CopyOf(*d), Origin: d.Origin}
 	if out.Copy == nil {
-		return nil, errNotACopy
+		return nil, ErrNotACopy
 	}
 	versions, err := c.engine.Versions(ctx, d.Name)
 	if err != nil {
@@ -147,9 +127,9 @@ func (c Copies) Purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 		if err != nil || d == nil {
 			return err
 		}
-		found := CopyOf(*d)
+		found := inventory.CopyOf(*d)
 		if found == nil || found.GetShareId() != o.GetShareId() || found.GetReplicaId() != o.GetReplicaId() {
-			return fmt.Errorf("%s: %w", d.Name, errNotACopy)
+			return fmt.Errorf("%s: %w", d.Name, ErrNotACopy)
 		}
 		yielded, err := c.yield(ctx, *d, all)
 		if err != nil {
@@ -182,7 +162,7 @@ func (c Copies) yield(ctx context.Context, d zfs.Dataset, all []zfs.Dataset) (bo
 // snapshot of the clone's share.
 func (c Copies) yieldTo(ctx context.Context, clone zfs.Dataset, dataset string) error {
 	name := clone.Origin[strings.LastIndexByte(clone.Origin, '@')+1:]
-	if id, users := strings.CutPrefix(name, naming.UserPrefix); users && marksOf(clone).role != roleDivergent {
+	if id, users := strings.CutPrefix(name, naming.UserPrefix); users && inventory.MarksOf(clone).Role != inventory.RoleDivergent {
 		if err := c.engine.RenameSnapshot(ctx, dataset, name, naming.RetiredPrefix+id); err != nil {
 			return fmt.Errorf("rename origin of %s: %w", clone.Name, err)
 		}
@@ -200,7 +180,7 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
 		}
 	}
 	if d.ResumeToken != "" {
-		if err := ignore(c.engine.AbortReceive(ctx, d.Name), zfs.ErrNotResumable); err != nil {
+		if err := zfs.Ignore(c.engine.AbortReceive(ctx, d.Name), zfs.ErrNotResumable); err != nil {
 			return fmt.Errorf("abort half a receive: %w", err)
 		}
 	}
@@ -217,11 +197,11 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
 		if v.Kind != zfs.KindSnapshot {
 			continue
 		}
-		if err := ignore(c.engine.DestroySnapshots(ctx, d.Name, v.Name), zfs.ErrNotExist); err != nil {
+		if err := zfs.Ignore(c.engine.DestroySnapshots(ctx, d.Name, v.Name), zfs.ErrNotExist); err != nil {
 			return err
 		}
 	}
-	return ignore(c.engine.Destroy(ctx, d.Name), zfs.ErrNotExist)
+	return zfs.Ignore(c.engine.Destroy(ctx, d.Name), zfs.ErrNotExist)
 }
 
 // unpin releases tarn's holds on the copy's snapshots and on its origin, which retention may remove
@@ -229,46 +209,23 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
 func (c Copies) unpin(ctx context.Context, d zfs.Dataset, versions []zfs.Version) error {
 	tags := map[string][]string{}
 	for _, v := range versions {
-		list, err := c.tagsOf(ctx, d, v)
-		if err != nil {
+		own, foreign, err := home.HoldTags(ctx, c.engine, v, inventory.MarksOf(d).Replica)
+		if len(foreign) > 0 {
+			err = &zfs.Error{Op: "destroy", Object: v.FullName(), Class: zfs.ErrHeld, Text: "by " + foreign[0] + ", which is not tarn's: release it first"}
+		}
+		if tags[v.FullName()] = own; err != nil {
 			return err
 		}
-		tags[v.FullName()] = list
 	}
 	if d.Origin != "" {
 		tags[d.Origin] = []string{naming.HoldDivergent}
 	}
 	for snapshot, list := range tags {
 		for _, tag := range list {
-			if err := ignore(c.engine.Release(ctx, tag, snapshot), zfs.ErrNotExist); err != nil {
+			if err := zfs.Ignore(c.engine.Release(ctx, tag, snapshot), zfs.ErrNotExist); err != nil {
 				return fmt.Errorf("release hold: %w", err)
 			}
 		}
 	}
 	return nil
-}
-
-// tagsOf returns the tags of tarn's holds on a snapshot, or an error if it has a foreign hold. If the
-// engine cannot list holds, it returns every tag that tarn may have used.
-func (c Copies) tagsOf(ctx context.Context, d zfs.Dataset, v zfs.Version) (tags []string, err error) {
-	if v.UserRefs == 0 {
-		return nil, nil
-	}
-	holds, err := c.engine.Holds(ctx, v.FullName())
-	switch {
-	case errors.Is(err, zfs.ErrUnsupported):
-		tags = []string{naming.HoldDivergent, naming.HoldLast + marksOf(d).replica}
-		for _, id := range notedPeers(d) {
-			tags = append(tags, naming.HoldStep+id, naming.HoldLast+id)
-		}
-	case err != nil:
-		return nil, fmt.Errorf("list holds: %w", err)
-	}
-	for _, h := range holds {
-		if naming.HoldOwner(h.Tag) == "" && h.Tag != naming.HoldDivergent {
-			return nil, &zfs.Error{Op: "destroy", Object: v.FullName(), Class: zfs.ErrHeld, Text: "by " + h.Tag + ", which is not tarn's: release it first"}
-		}
-		tags = append(tags, h.Tag)
-	}
-	return tags, nil
 }

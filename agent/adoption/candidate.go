@@ -1,0 +1,96 @@
+// Package adoption decides whether an existing dataset can become a replica, and previews that. It changes nothing.
+package adoption
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tarn/agent/home"
+	"tarn/agent/inventory"
+	"tarn/internal/mounts"
+	"tarn/zfs"
+)
+
+// Candidate describes a dataset under the name that it has outside tarn: before its adoption, or after it
+// is given back.
+type Candidate struct {
+	zfs.Dataset
+	Marks inventory.Marks
+	// Below is the name of one child dataset, or "".
+	Below string
+	// Stray means that the dataset is a replica in place that is not assigned to this host.
+	Stray bool
+	// InFstab means that /etc/fstab mounts the dataset at boot.
+	InFstab bool
+	// Empty means that the dataset is a container without snapshots.
+	Empty bool
+	// Volume means that the dataset is not a filesystem.
+	Volume bool
+}
+
+// Look reads a dataset that need not be tarn's. It returns nil if there is none. assigned returns the dataset of a
+// replica on this host, or ""; it may be nil.
+func Look(ctx context.Context, e home.Engine, base, name string, assigned func(replicaID string) string) (*Candidate, error) {
+	list, err := e.Datasets(ctx, name)
+	switch {
+	case errors.Is(err, zfs.ErrNotExist):
+		return nil, nil
+	case errors.Is(err, zfs.ErrInvalid) || err == nil && (len(list) == 0 || list[0].Name != name): // each engine has its way
+		return &Candidate{Dataset: zfs.Dataset{Name: name}, Volume: true}, nil
+	case err != nil:
+		return nil, fmt.Errorf("look at %s: %w", name, err)
+	}
+	c := &Candidate{Dataset: list[0], Marks: inventory.MarksOf(list[0])}
+	if id := inventory.PlacedBy(c.Dataset, base); id != "" && assigned != nil {
+		c.Stray = assigned(id) == ""
+	}
+	if inventory.IsContainer(c.Dataset) {
+		versions, err := e.Versions(ctx, name)
+		c.Empty = err == nil && len(versions) == 0
+	}
+	fstab, _ := os.ReadFile("/etc/fstab") // a host may have none
+	c.InFstab = mountsAtBoot(string(fstab), name)
+	if len(list) > 1 {
+		c.Below = list[1].Name
+		return c, nil
+	}
+	children, err := home.GetKnown(ctx, e, name, "usedbychildren") // the listing lacks volumes
+	if n, _ := strconv.ParseInt(children["usedbychildren"].Value, 10, 64); n > 0 {
+		c.Below = "a volume"
+	}
+	return c, err
+}
+
+// mountsAtBoot reports whether the text of an fstab(5) mounts the dataset without being asked.
+func mountsAtBoot(fstab, dataset string) bool {
+	for line := range strings.Lines(fstab) {
+		fields := append(strings.Fields(line), "", "", "", "")
+		if mounts.Unescape(fields[0]) == dataset && !slices.Contains(strings.Split(fields[3], ","), "noauto") {
+			return true
+		}
+	}
+	return false
+}
+
+
+// PathFor returns the path to claim for a dataset in place: the share's, or a default one if it has no mountpoint.
+func PathFor(d zfs.Dataset, ofShare string) string {
+	if ofShare == "" && d.Name != "" && (d.Mountpoint == "" || d.Mountpoint == "/"+d.Name) {
+		return "/" + d.Name
+	}
+	return ofShare
+}
+
+const gib = int64(1) << 30
+
+func ceilGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
+
+// SizeGiB returns the size in GiB for an adopted share without a requested size: the largest of the
+// dataset's quota, refquota and used space, and at least 1.
+func SizeGiB(d *zfs.Dataset) int64 { return max(1, ceilGiB(max(d.Quota, d.RefQuota, d.Used))) }
+

@@ -1,0 +1,217 @@
+// Package inventory answers the question which datasets a pool has, and whose they are.
+//
+// A Pool lists the agent's base and the datasets in place with one command for each kind of listing, and shares the
+// result among all readers. Each result is dated and must not be modified. It may be outdated as soon as it is
+// returned, so receives and destructive steps check their dataset again by themselves.
+package inventory
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"tarn/agent/catalog"
+	"tarn/zfs"
+)
+
+const (
+	// Fresh is the maximum age that asks for a listing with all changes from before the call.
+	Fresh time.Duration = 0
+	// forgetAfter is how long a dataset stays in the listings after a reader has last asked for it.
+	forgetAfter = 10 * time.Minute
+	// maxRoots limits the names in one command. With more, the whole pool is listed.
+	maxRoots = 500
+)
+
+// Engine is the part of the storage that a Pool reads.
+type Engine interface {
+	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
+	VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error)
+	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
+}
+
+// Pool is the inventory of one pool. It is safe for concurrent use.
+type Pool struct {
+	// Base is the agent's dataset, POOL/BASE.
+	Base   string
+	lister lister
+
+	mu    sync.Mutex
+	asked map[string]time.Time // when each dataset outside of Base was last asked for
+
+	datasets, whole shared[*View]
+	versions        shared[Versions]
+	properties      shared[map[string]zfs.Properties]
+}
+
+// New returns the inventory of the pool of base. It lists nothing yet.
+func New(e Engine, base string) *Pool {
+	l, together := e.(lister)
+	if !together {
+		l = inTurn{e}
+	}
+	return &Pool{Base: base, lister: l, asked: map[string]time.Time{}}
+}
+
+// Name returns the pool's name.
+func (p *Pool) Name() string { return strings.SplitN(p.Base, "/", 2)[0] }
+
+// Datasets returns a view that is at most maxAge old. It covers the base and the named datasets, with all below them.
+func (p *Pool) Datasets(ctx context.Context, maxAge time.Duration, names ...string) (*View, error) {
+	return p.datasets.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (*View, error) { return p.Only(ctx, roots...) })
+}
+
+// Whole returns a fresh view of all datasets of the pool. Calls that wait together share it.
+func (p *Pool) Whole(ctx context.Context) (*View, error) {
+	return p.whole.get(ctx, p, Fresh, nil, func(ctx context.Context, _ []string) (*View, error) { return p.Only(ctx, p.Name()) })
+}
+
+// Only returns a fresh view of a few datasets, and of all below them. It is not shared.
+func (p *Pool) Only(ctx context.Context, names ...string) (_ *View, err error) {
+	begun, list := time.Now(), []zfs.Dataset(nil)
+	if len(names) > 0 {
+		list, err = p.lister.DatasetsOf(ctx, p.tops(names))
+	}
+	return newView(p.Base, begun, list), err
+}
+
+// Versions are the snapshots and bookmarks of datasets, by name.
+type Versions struct {
+	Asked catalog.Moment
+	Of    map[string][]zfs.Version
+}
+
+// Versions is like Datasets, for snapshots and bookmarks.
+func (p *Pool) Versions(ctx context.Context, maxAge time.Duration, names ...string) (Versions, error) {
+	return p.versions.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (v Versions, err error) {
+		v.Asked = catalog.Now()
+		v.Of, err = p.lister.VersionsOf(ctx, roots)
+		return v, err
+	})
+}
+
+// Properties is like Datasets, for all properties.
+func (p *Pool) Properties(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
+	return p.properties.get(ctx, p, maxAge, names, p.lister.PropertiesOf)
+}
+
+// ask adds datasets to all later listings.
+func (p *Pool) ask(names []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	for _, name := range names {
+		if !strings.HasPrefix(name, p.Base+"/") && strings.HasPrefix(name+"/", p.Name()+"/") && zfs.ValidateDataset(name) == nil {
+			p.asked[name] = now
+		}
+	}
+}
+
+// roots returns the datasets from which the next listing starts.
+func (p *Pool) roots() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.asked, func(_ string, at time.Time) bool { return time.Since(at) > forgetAfter })
+	return p.tops(append(slices.Collect(maps.Keys(p.asked)), p.Base))
+}
+
+// tops returns, sorted, those of the names that lie below none of the others.
+func (p *Pool) tops(names []string) []string {
+	all := slices.Compact(slices.Sorted(slices.Values(names)))
+	tops := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return covers(all, path.Dir(name)) })
+	if len(tops) > maxRoots {
+		return []string{p.Name()}
+	}
+	return tops
+}
+
+// covers reports whether a dataset is one of the sorted roots, or lies below one.
+func covers(roots []string, name string) (found bool) {
+	for ; !found && name != "." && name != "/"; name = path.Dir(name) {
+		_, found = slices.BinarySearch(roots, name)
+	}
+	return found
+}
+
+// shared is the last listing of one kind.
+type shared[T any] struct {
+	mu    sync.Mutex
+	asked catalog.Moment
+	begun time.Time
+	roots []string
+	value T
+	err   error
+}
+
+// get returns the last listing if it is recent enough and covers the names, and otherwise a new one. Errors are shared,
+// too, because each attempt on hung storage takes long.
+func (s *shared[T]) get(ctx context.Context, p *Pool, maxAge time.Duration, names []string, list func(context.Context, []string) (T, error)) (none T, _ error) {
+	p.ask(names)
+	called, since := catalog.Now(), time.Now().Add(-maxAge)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	covered := !slices.ContainsFunc(names, func(name string) bool { return !covers(s.roots, name) })
+	if covered && (s.asked > called || maxAge != Fresh && !s.begun.Before(since)) {
+		return s.value, s.err
+	}
+	if ctx.Err() != nil { // it was cancelled while it waited, as when many replicas are removed
+		return none, ctx.Err()
+	}
+	asked, begun, roots := catalog.Now(), time.Now(), p.roots()
+	value, err := list(ctx, roots)
+	if err == nil || ctx.Err() == nil { // the others do not share this caller's cancellation
+		s.asked, s.begun, s.roots, s.value, s.err = asked, begun, roots, value, err
+	}
+	return value, err
+}
+
+// lister lists several roots at once, with all below them. It leaves out those that are missing.
+type lister interface {
+	DatasetsOf(ctx context.Context, roots []string) ([]zfs.Dataset, error)
+	VersionsOf(ctx context.Context, roots []string) (map[string][]zfs.Version, error)
+	PropertiesOf(ctx context.Context, roots []string) (map[string]zfs.Properties, error)
+}
+
+var _ lister = (*zfs.Host)(nil)
+
+// inTurn is the lister for an engine whose calls start no process.
+type inTurn struct{ Engine }
+
+// DatasetsOf implements lister.
+func (e inTurn) DatasetsOf(ctx context.Context, roots []string) (all []zfs.Dataset, _ error) {
+	for _, root := range roots {
+		list, err := e.Datasets(ctx, root)
+		if err != nil && !errors.Is(err, zfs.ErrNotExist) {
+			return nil, err
+		}
+		all = append(all, list...)
+	}
+	return all, nil
+}
+
+// VersionsOf implements lister.
+func (e inTurn) VersionsOf(ctx context.Context, roots []string) (map[string][]zfs.Version, error) {
+	return merged(roots, func(root string) (map[string][]zfs.Version, error) { return e.VersionsBelow(ctx, root) })
+}
+
+// PropertiesOf implements lister.
+func (e inTurn) PropertiesOf(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
+	return merged(roots, func(root string) (map[string]zfs.Properties, error) { return e.AllProperties(ctx, root, true) })
+}
+
+func merged[T any](roots []string, list func(root string) (map[string]T, error)) (map[string]T, error) {
+	all := map[string]T{}
+	for _, root := range roots {
+		more, err := list(root)
+		if err != nil && !errors.Is(err, zfs.ErrNotExist) {
+			return nil, err
+		}
+		maps.Copy(all, more)
+	}
+	return all, nil
+}
