@@ -77,7 +77,6 @@ func mountsAtBoot(fstab, dataset string) bool {
 	return false
 }
 
-
 // PathFor returns the path to claim for a dataset in place: the share's, or a default one if it has no mountpoint.
 func PathFor(d zfs.Dataset, ofShare string) string {
 	if ofShare == "" && d.Name != "" && (d.Mountpoint == "" || d.Mountpoint == "/"+d.Name) {
@@ -93,4 +92,3 @@ func ceilGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
 // SizeGiB returns the size in GiB for an adopted share without a requested size: the largest of the
 // dataset's quota, refquota and used space, and at least 1.
 func SizeGiB(d *zfs.Dataset) int64 { return max(1, ceilGiB(max(d.Quota, d.RefQuota, d.Used))) }
-

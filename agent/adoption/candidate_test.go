@@ -12,4 +12,3 @@ func TestMountsAtBoot(t *testing.T) {
 		}
 	}
 }
-

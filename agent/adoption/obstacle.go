@@ -26,7 +26,6 @@ func Missing(name string) Obstacle {
 	return Obstaclef("dataset %s does not exist on this host: name one that does, or unmanage this", name)
 }
 
-
 // Terms describe the replica that a dataset is to become.
 type Terms struct {
 	// Base is POOL/BASE. Replica is the replica's id, and "" in a preview.
@@ -104,4 +103,3 @@ func (t Terms) checkKey(c *Candidate) Obstacle {
 	}
 	return ""
 }
-

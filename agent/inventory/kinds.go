@@ -79,4 +79,3 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 	}
 	return c
 }
-

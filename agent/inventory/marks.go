@@ -57,7 +57,9 @@ func MarksOf(d zfs.Dataset) Marks {
 }
 
 // Are reports whether these are the marks of a replica, also while its dataset is being given back.
-func (m Marks) Are(replicaID string) bool { return m.Replica == replicaID || m.Replica == naming.ReleasedPrefix+replicaID }
+func (m Marks) Are(replicaID string) bool {
+	return m.Replica == replicaID || m.Replica == naming.ReleasedPrefix+replicaID
+}
 
 // Properties returns the marks as user properties.
 func (m Marks) Properties() map[string]string {
@@ -122,4 +124,3 @@ func UnknownOf(d zfs.Dataset) *tarnv1.UnknownReplica {
 		ReplicaId: m.Replica, ShareId: m.Share, Pool: pool, Dataset: d.Name, Epoch: m.Epoch, Primary: m.Role == RolePrimary, UsedBytes: d.Used,
 	}
 }
-
