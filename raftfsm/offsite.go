@@ -31,7 +31,7 @@ func usesOffsite(cmd *raftv1.Command) bool {
 }
 
 func usesCopiesOf10(cmd *raftv1.Command) bool {
-	return cmd.GetBeginRecovery().GetWholeHistory() ||
+	return cmd.GetBeginRecovery().GetWholeHistory() || cmd.GetCreateShare().GetShare().GetWantedCopy() != nil ||
 		slices.ContainsFunc(cmd.GetChangeGroup().GetCopies(), func(c *raftv1.MemberCopy) bool { return c.GetReplicaId() != "" }) ||
 		slices.ContainsFunc(cmd.GetTransitions().GetReplicas(), func(t *raftv1.ReplicaTransition) bool { return len(t.GetRemovedSnapshotIds()) > 0 })
 }

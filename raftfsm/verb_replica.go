@@ -74,6 +74,12 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	r := tx.newReplica(asked, s, host)
 	r.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
 	r.CastRulesToReadonly = readable(s)
+	if s.GetWantedCopy() != nil {
+		next := changeShare(s)
+		next.WantedCopy = nil
+		tx.saveShare(s, next)
+		s = next
+	}
 	tx.adopt(s, r)
 	tx.putReplica(r)
 	return r, nil
@@ -184,12 +190,9 @@ func (tx *txn) saveReplica(old, next *tarnv1.Replica) *tarnv1.Replica {
 // deleteReplica marks a replica for deletion. The record is removed when its host has confirmed, or at
 // once with force. The last active replica is refused even with force.
 func (tx *txn) deleteReplica(c *raftv1.DeleteReplica) (*tarnv1.Replica, *Error) {
-	r, ok := tx.s.Replica(c.GetId())
-	if !ok {
-		return nil, missing("id", "replica", c.GetId())
-	}
-	if want := c.GetExpectedRevision(); want != 0 && want != r.GetRevision() {
-		return nil, stale("replica", c.GetId(), r.GetRevision(), want)
+	r, err := atRevision("replica", tx.s.Replica, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	s, _ := tx.s.Share(r.GetShareId())
 	if len(Bricks(s)) > 0 {

@@ -38,7 +38,8 @@ const (
 	// no longer waits for a member that has left, and a writable share keeps its replicas until a replacement runs.
 	Version9 = 9
 	// Version10 adds retention policies with weeks, months and years, and recoveries that follow the copy. A replica that
-	// may be away records its pool's GUID and the snapshots that it has to remove, and may take up an orphan.
+	// may be away records its pool's GUID and the snapshots that it has to remove, and may take up an orphan. An adopted
+	// share records the copy that it is to get.
 	Version10 = 10
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version10

@@ -20,7 +20,7 @@ func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Shar
 	out.Members, out.Tree = int32(len(v.MembersOf(s))), withoutContainers(s.GetTree())
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
-		out.Host, out.ShareServerId, out.Path = "", "", ""
+		out.Host, out.ShareServerId, out.Path, out.WantedCopy = "", "", "", nil
 		if f := out.GetFencing(); f != nil {
 			f.ProofDetail, f.Attestation = "", ""
 			for _, u := range f.GetUnknownReplicas() {

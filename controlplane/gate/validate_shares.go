@@ -120,6 +120,12 @@ func (c *checker) adoption(prefix string, m *tarnv1.ManageShareRequest) {
 	}
 	c.shareProto(prefix+"share_proto", m.GetShareProto())
 	c.metadata(m.GetMetadata())
+	if w := m.GetWantedCopy(); w != nil {
+		c.optionalRoot("copy", w.GetCopy(), true)
+		c.replication(&tarnv1.ReplicateDatasetRequest{
+			Dataset: m.GetDataset(), Recursive: m.GetTree() != nil, ToHost: w.GetToHost(), Allow: w.GetAllow(), Into: w.GetInto(), KeepCopy: w.GetKeepCopy(),
+		})
+	}
 }
 
 func (c *checker) shareProto(field, p string) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/controlplane/assignment"
@@ -49,7 +50,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, about: aboutShare(s), command: "tarn runbook share without a copy"},
 			"%s has %d of the %d replicas that tarn:replicas asks for: %s. See `tarn runbook share without a copy`.", t.shareText(s), len(replicas), wanted, ended(t.shortfall()(s).Error()))
 	} else if !complete {
-		t.addNoCopy(s, copies)
+		t.addNoCopy(s, owner, copies)
 	}
 	if complete {
 		t.checkBestCopy(s, copies)
@@ -68,7 +69,7 @@ func (t *tally) hasOtherServer(r *tarnv1.Replica) bool {
 	return false
 }
 
-func (t *tally) addNoCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
+func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarnv1.Replica) {
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s), command: "tarn replica create " + s.GetId() + " --wait"}
 	switch {
 	case len(copies) == 0 && raftfsm.Mirrored(s):
@@ -76,6 +77,11 @@ func (t *tally) addNoCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
 	case len(copies) == 0 && raftfsm.IsMember(s):
 		f.command = "tarn group show " + s.GetGroupId()
 		t.addProblem(f, "%s has no copy: it gets one beside each copy of its group. Run `%s` to see them.", t.shareText(s), f.command)
+	case s.GetWantedCopy() != nil && t.Who.IsOperator():
+		host, _, _ := strings.Cut(owner.GetHost(), "@")
+		f.command = fmt.Sprintf("tarn replicate %s --from %s --to %s", display.ShellWord(cmp.Or(owner.GetContainer(), owner.GetDataset(), owner.GetManagedFrom())),
+			display.ShellWord(host), display.ShellWord(s.GetWantedCopy().GetToHost()))
+		t.addProblem(f, "%s has no copy: `tarn replicate` has not finished. Run `%s` to go on.", t.shareText(s), f.command)
 	case len(copies) == 0:
 		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))
 	case raftfsm.Mirrored(s):

@@ -70,7 +70,7 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	if err != nil {
 		return nil, err
 	}
-	r.req.FromHost, r.req.ToHost = r.from.GetName(), strings.TrimSuffix(r.to.GetName()+"#"+r.pool, "#")
+	r.req.FromHost, r.req.ToHost = r.from.GetName(), r.target()
 	return out, nil
 }
 
@@ -140,12 +140,30 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 		return nil, refused("%s on %s is the share %s, without the datasets below it", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("unmanage its copies and then the share, and repeat the command: nothing is sent again")
 	}
-	if err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
+	if r.resume(s.GetWantedCopy()); err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
 		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
 	}
 	return s, err
 }
+
+// resume fills the request's gaps from that of an interrupted call for the same target.
+func (r *replication) resume(w *tarnv1.WantedCopy) {
+	host, pool := cutPool(w.GetToHost())
+	if host != r.to.GetName() || r.pool != "" && r.pool != pool {
+		return
+	}
+	if cmp.Or(r.req.GetCopy(), w.GetCopy()) == w.GetCopy() && slices.Contains([]string{"", w.GetInto(), w.GetCopy()}, r.req.GetInto()) {
+		r.pool, r.req.Copy, r.req.Into, r.req.PruneEarlier = pool, w.GetCopy(), w.GetInto(), w.GetPruneEarlier()
+	}
+	if len(r.req.GetAllow()) == 0 {
+		r.req.Allow = w.GetAllow()
+	}
+	r.req.KeepCopy, r.req.NoHistory = cmp.Or(r.req.GetKeepCopy(), w.GetKeepCopy()), r.req.GetNoHistory() || w.GetNoHistory()
+}
+
+// target returns the copy's place, as HOST or HOST#POOL.
+func (r *replication) target() string { return strings.TrimSuffix(r.to.GetName()+"#"+r.pool, "#") }
 
 func (r *replication) manageRequest(shareType string) *tarnv1.ManageShareRequest {
 	return &tarnv1.ManageShareRequest{
@@ -162,9 +180,13 @@ func (r *replication) adopt(ctx context.Context, plan *tarnv1.ReplicatePlan) (*t
 	}
 	req := r.manageRequest(plan.GetShareType())
 	req.PruneEarlier = plan.GetPreview().GetFinding().ExpiringSnapshots != nil
+	req.WantedCopy = &tarnv1.WantedCopy{
+		ToHost: r.target(), Allow: r.req.GetAllow(), Copy: r.req.GetCopy(), Into: r.req.GetInto(),
+		KeepCopy: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(), PruneEarlier: r.req.GetPruneEarlier(),
+	}
 	share, err := r.api.Shares.ManageShare(ctx, req)
 	if violates(err, "") { // an older node takes the policy only after the adoption
-		req.ExtraSpecs, req.PruneEarlier = nil, false
+		req.ExtraSpecs, req.PruneEarlier, req.WantedCopy = nil, false, nil
 		return r.api.Shares.ManageShare(ctx, req)
 	}
 	return share, err

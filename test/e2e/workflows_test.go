@@ -9,6 +9,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"tarn/cmd/tarn/dev"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs/dirzfs"
 )
 
@@ -25,6 +27,36 @@ import (
 func TestWorkflows(t *testing.T) {
 	t.Run("current", func(t *testing.T) { workflows(t, false) })
 	t.Run("older", func(t *testing.T) { workflows(t, true) })
+}
+
+// TestInterruptedReplicate stops after the first commit. The problem's command then does the rest, without the flags.
+func TestInterruptedReplicate(t *testing.T) {
+	c := start(t, dev.Options{Servers: 1, Agents: 2, Zones: 2})
+	c.offline(func(one, two *dirzfs.Host, pools [2]string) {
+		c.makeForeign(one, pools[0]+"/home")
+		c.copyForeign(one, pools[0]+"/home", two, pools[1]+"/backup")
+	})
+	_, err := c.api.Shares.ReplicateDataset(t.Context(), &tarnv1.ReplicateDatasetRequest{
+		Dataset: c.firstPool(0) + "/home", FromHost: "agent1", ToHost: "agent2", Allow: []string{"192.0.2.0/24"}, KeepCopy: "90d:1d",
+	})
+	c.check(err)
+	var advice []string
+	c.eventually(time.Minute, "the status names the command", func(context.Context) error {
+		out := c.tarn("status").stdout
+		if advice = regexp.MustCompile("`tarn (replicate [^`]+)` to go on").FindStringSubmatch(out); advice == nil {
+			return errors.New(out)
+		}
+		return nil
+	})
+	c.must(strings.Fields(strings.ReplaceAll(advice[1], "'", ""))...)
+	for command, want := range map[string]string{"access list home": "192.0.2.0/24", "replica show home/agent2": "90d:1d", "replica show home/agent2 -o json": "/backup"} {
+		if out := c.must(strings.Fields(command)...); !strings.Contains(out, want) {
+			t.Errorf("tarn %s lacks %s: %s", command, want, out)
+		}
+	}
+	if out := c.must("share", "show", "home", "-o", "json"); strings.Contains(out, "192.0.2.0/24") {
+		t.Errorf("the wish has stayed: %s", out)
+	}
 }
 
 func workflows(t *testing.T, older bool) {

@@ -60,7 +60,7 @@ func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) erro
 	}
 	id := answer.GetShare().GetId()
 	if _, err := a.awaitManaged(ctx, waitFlags{Timeout: c.Timeout}, answer.GetShare()); err != nil {
-		again := "the same command with --copy " + cmp.Or(answer.GetRequest().GetCopy(), workflow.NoCopy) + " lets clients in and makes the copy; `tarn share unmanage " + id + "` gives up"
+		again := "the same command lets clients in and makes the copy; `tarn share unmanage " + id + "` gives up"
 		a.SetPending("the host adopts the dataset all the same", again)
 		return fail(command.ExitCode(err), "%w", err).next("when the cause is gone, %s", again)
 	}

@@ -977,7 +977,9 @@ type ManageShareRequest struct {
 	// Extra specs that override the type's for this share.
 	ExtraSpecs map[string]string `protobuf:"bytes,350,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The caller has seen how many of the dataset's snapshots the policy removes; see Replica.keeps_earlier.
-	PruneEarlier  bool `protobuf:"varint,351,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
+	PruneEarlier bool `protobuf:"varint,351,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
+	// Stored as Share.wanted_copy, once all control-plane nodes know that field.
+	WantedCopy    *WantedCopy `protobuf:"bytes,420,opt,name=wanted_copy,json=wantedCopy,proto3" json:"wanted_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1115,6 +1117,13 @@ func (x *ManageShareRequest) GetPruneEarlier() bool {
 		return x.PruneEarlier
 	}
 	return false
+}
+
+func (x *ManageShareRequest) GetWantedCopy() *WantedCopy {
+	if x != nil {
+		return x.WantedCopy
+	}
+	return nil
 }
 
 type ManageSharePreviewRequest struct {
@@ -7440,7 +7449,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc4\x05\n" +
 	"\x12ManageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12\x12\n" +
@@ -7460,7 +7469,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12M\n" +
 	"\vextra_specs\x18\xde\x02 \x03(\v2+.tarn.v1.ManageShareRequest.ExtraSpecsEntryR\n" +
 	"extraSpecs\x12$\n" +
-	"\rprune_earlier\x18\xdf\x02 \x01(\bR\fpruneEarlier\x1a;\n" +
+	"\rprune_earlier\x18\xdf\x02 \x01(\bR\fpruneEarlier\x125\n" +
+	"\vwanted_copy\x18\xa4\x03 \x01(\v2\x13.tarn.v1.WantedCopyR\n" +
+	"wantedCopy\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -8270,36 +8281,37 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*ShareType)(nil),                     // 115: tarn.v1.ShareType
 	(*timestamppb.Timestamp)(nil),         // 116: google.protobuf.Timestamp
 	(*Tree)(nil),                          // 117: tarn.v1.Tree
-	(*durationpb.Duration)(nil),           // 118: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 119: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 120: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 121: tarn.v1.Share
-	(*AccessRule)(nil),                    // 122: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 123: tarn.v1.Replica
-	(Status)(0),                           // 124: tarn.v1.Status
-	(*FieldViolation)(nil),                // 125: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 126: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 127: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 128: tarn.v1.Offsite
-	(*Consent)(nil),                       // 129: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 130: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 131: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 132: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 133: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 134: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 135: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 136: tarn.v1.LockAction
-	(*Lock)(nil),                          // 137: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 138: tarn.v1.UserMessage
-	(*Host)(nil),                          // 139: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 140: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 141: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 142: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 143: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 144: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 145: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 146: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 147: tarn.v1.DivergentDetail
+	(*WantedCopy)(nil),                    // 118: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 119: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 120: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 121: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 122: tarn.v1.Share
+	(*AccessRule)(nil),                    // 123: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 124: tarn.v1.Replica
+	(Status)(0),                           // 125: tarn.v1.Status
+	(*FieldViolation)(nil),                // 126: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 127: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 128: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 129: tarn.v1.Offsite
+	(*Consent)(nil),                       // 130: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 131: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 132: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 133: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 134: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 135: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 136: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 137: tarn.v1.LockAction
+	(*Lock)(nil),                          // 138: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 139: tarn.v1.UserMessage
+	(*Host)(nil),                          // 140: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 141: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 142: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 143: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 144: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 145: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 146: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 147: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 148: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
@@ -8313,288 +8325,289 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	104, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
 	117, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
 	105, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	14,  // 11: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	118, // 12: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	106, // 13: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	118, // 14: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	119, // 15: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	120, // 16: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	119, // 17: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	118, // 18: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	18,  // 19: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	20,  // 20: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	121, // 21: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	122, // 22: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	123, // 23: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	17,  // 24: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
-	0,   // 25: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	124, // 26: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	107, // 27: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	121, // 28: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	24,  // 29: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
-	1,   // 30: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	108, // 31: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	121, // 32: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	28,  // 33: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	29,  // 34: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	125, // 35: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	30,  // 36: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 37: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	28,  // 38: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	116, // 39: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	109, // 40: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	124, // 41: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	126, // 42: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	127, // 43: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	110, // 44: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	128, // 45: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	128, // 46: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	48,  // 47: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	49,  // 48: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 49: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	116, // 50: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	3,   // 51: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	116, // 52: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 53: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	126, // 54: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	124, // 55: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	123, // 56: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	129, // 57: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	118, // 58: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	123, // 59: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	130, // 60: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	129, // 61: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 62: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 63: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	131, // 64: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	111, // 65: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	116, // 66: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	112, // 67: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 68: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	124, // 69: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	132, // 70: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	133, // 71: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 72: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	134, // 73: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	135, // 74: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	113, // 75: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	136, // 76: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	136, // 77: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 78: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	137, // 79: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	136, // 80: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 81: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	122, // 82: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	135, // 83: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	133, // 84: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	114, // 85: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 86: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	138, // 87: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	118, // 88: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	85,  // 89: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	116, // 90: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	121, // 91: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	123, // 92: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	132, // 93: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	138, // 94: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	139, // 95: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	118, // 96: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	88,  // 97: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	118, // 98: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	126, // 99: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	140, // 100: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	116, // 101: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	118, // 102: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	141, // 103: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	91,  // 104: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	142, // 105: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 106: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	143, // 107: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 108: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	144, // 109: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	118, // 110: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	145, // 111: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	6,   // 112: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	5,   // 113: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	7,   // 114: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	9,   // 115: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	5,   // 116: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	10,  // 117: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	11,  // 118: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	12,  // 119: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	12,  // 120: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	31,  // 121: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	31,  // 122: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	13,  // 123: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	5,   // 124: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	22,  // 125: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	25,  // 126: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	26,  // 127: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	33,  // 128: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	34,  // 129: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	5,   // 130: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	35,  // 131: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	36,  // 132: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	36,  // 133: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	38,  // 134: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 135: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	14,  // 136: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	15,  // 137: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	18,  // 138: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	21,  // 139: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	40,  // 140: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	37,  // 141: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	5,   // 142: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	86,  // 143: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	89,  // 144: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	43,  // 145: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	5,   // 146: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	51,  // 147: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	53,  // 148: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	5,   // 149: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	56,  // 150: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	57,  // 151: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	59,  // 152: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	5,   // 153: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	40,  // 154: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	41,  // 155: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	60,  // 156: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	16,  // 157: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	61,  // 158: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	38,  // 159: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 160: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	50,  // 161: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	44,  // 162: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	45,  // 163: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	46,  // 164: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	5,   // 165: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	92,  // 166: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	98,  // 167: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	99,  // 168: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	94,  // 169: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	96,  // 170: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	96,  // 171: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	97,  // 172: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	62,  // 173: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	5,   // 174: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	65,  // 175: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	67,  // 176: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	68,  // 177: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	63,  // 178: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	64,  // 179: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	40,  // 180: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	5,   // 181: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	69,  // 182: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	71,  // 183: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	5,   // 184: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	76,  // 185: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	78,  // 186: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	5,   // 187: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	72,  // 188: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	5,   // 189: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	73,  // 190: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	75,  // 191: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	5,   // 192: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	79,  // 193: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	146, // 194: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	79,  // 195: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	5,   // 196: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	81,  // 197: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	5,   // 198: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	83,  // 199: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	115, // 200: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	115, // 201: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	8,   // 202: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	115, // 203: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	4,   // 204: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	115, // 205: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	115, // 206: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	115, // 207: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	115, // 208: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	32,  // 209: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	32,  // 210: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	121, // 211: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	121, // 212: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	23,  // 213: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	121, // 214: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	27,  // 215: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	4,   // 216: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	121, // 217: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	121, // 218: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	121, // 219: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	121, // 220: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	121, // 221: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	121, // 222: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	121, // 223: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	121, // 224: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	17,  // 225: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	19,  // 226: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	121, // 227: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	121, // 228: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	121, // 229: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	42,  // 230: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	87,  // 231: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	90,  // 232: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	123, // 233: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	123, // 234: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	52,  // 235: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	54,  // 236: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	55,  // 237: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	131, // 238: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	58,  // 239: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	123, // 240: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	123, // 241: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	123, // 242: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	123, // 243: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	4,   // 244: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	17,  // 245: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	123, // 246: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	123, // 247: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	123, // 248: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	123, // 249: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	123, // 250: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	123, // 251: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	47,  // 252: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	42,  // 253: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	93,  // 254: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	147, // 255: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	143, // 256: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	95,  // 257: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	123, // 258: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	121, // 259: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	144, // 260: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	132, // 261: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	132, // 262: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	66,  // 263: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	132, // 264: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	4,   // 265: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	132, // 266: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	132, // 267: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	132, // 268: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	134, // 269: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	70,  // 270: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	122, // 271: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	122, // 272: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	77,  // 273: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	122, // 274: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	4,   // 275: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	137, // 276: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	137, // 277: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	74,  // 278: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	137, // 279: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	4,   // 280: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	80,  // 281: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	80,  // 282: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	4,   // 283: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	138, // 284: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	82,  // 285: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	4,   // 286: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	84,  // 287: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	200, // [200:288] is the sub-list for method output_type
-	112, // [112:200] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	118, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	14,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
+	119, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	106, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	119, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	120, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	121, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	120, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	119, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	18,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	20,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	122, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	123, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	124, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	17,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	0,   // 26: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	125, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	107, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	122, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	24,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 31: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	108, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	122, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	28,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	29,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	126, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	30,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 38: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	28,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	116, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	109, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	125, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	127, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	128, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	110, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	129, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	129, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	48,  // 48: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	49,  // 49: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 50: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	116, // 51: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	3,   // 52: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	116, // 53: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 54: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	127, // 55: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	125, // 56: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	124, // 57: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	130, // 58: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	119, // 59: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	124, // 60: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	131, // 61: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	130, // 62: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 63: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 64: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	132, // 65: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	111, // 66: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	116, // 67: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	112, // 68: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 69: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	125, // 70: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	133, // 71: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	134, // 72: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 73: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	135, // 74: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	136, // 75: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	113, // 76: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	137, // 77: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	137, // 78: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 79: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 80: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	137, // 81: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 82: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	123, // 83: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	136, // 84: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	134, // 85: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	114, // 86: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 87: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	139, // 88: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	119, // 89: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	85,  // 90: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	116, // 91: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	122, // 92: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	124, // 93: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	133, // 94: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	139, // 95: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	140, // 96: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	119, // 97: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 98: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	119, // 99: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	127, // 100: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	141, // 101: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	116, // 102: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	119, // 103: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	142, // 104: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	91,  // 105: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	143, // 106: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 107: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	144, // 108: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 109: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	145, // 110: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	119, // 111: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	146, // 112: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	6,   // 113: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	5,   // 114: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	7,   // 115: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	9,   // 116: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	5,   // 117: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	10,  // 118: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	11,  // 119: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	12,  // 120: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	12,  // 121: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	31,  // 122: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	31,  // 123: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	13,  // 124: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	5,   // 125: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	22,  // 126: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	25,  // 127: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	26,  // 128: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	33,  // 129: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	34,  // 130: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	5,   // 131: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	35,  // 132: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	36,  // 133: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	36,  // 134: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 135: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 136: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	14,  // 137: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	15,  // 138: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	18,  // 139: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	21,  // 140: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	40,  // 141: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	37,  // 142: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	5,   // 143: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	86,  // 144: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	89,  // 145: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	43,  // 146: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	5,   // 147: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	51,  // 148: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	53,  // 149: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	5,   // 150: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	56,  // 151: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	57,  // 152: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	59,  // 153: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	5,   // 154: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	40,  // 155: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	41,  // 156: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	60,  // 157: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	16,  // 158: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	61,  // 159: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	38,  // 160: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 161: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	50,  // 162: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	44,  // 163: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	45,  // 164: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	46,  // 165: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	5,   // 166: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	92,  // 167: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	98,  // 168: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	99,  // 169: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	94,  // 170: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	96,  // 171: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	96,  // 172: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	97,  // 173: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	62,  // 174: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	5,   // 175: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	65,  // 176: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	67,  // 177: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	68,  // 178: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	63,  // 179: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	64,  // 180: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	40,  // 181: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	5,   // 182: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	69,  // 183: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	71,  // 184: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	5,   // 185: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	76,  // 186: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	78,  // 187: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	5,   // 188: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	72,  // 189: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	5,   // 190: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	73,  // 191: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	75,  // 192: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	5,   // 193: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	79,  // 194: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	147, // 195: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	79,  // 196: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	5,   // 197: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	81,  // 198: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	5,   // 199: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	83,  // 200: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	115, // 201: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	115, // 202: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	8,   // 203: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	115, // 204: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	4,   // 205: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	115, // 206: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	115, // 207: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	115, // 208: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	115, // 209: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	32,  // 210: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	32,  // 211: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	122, // 212: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	122, // 213: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	23,  // 214: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	122, // 215: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	27,  // 216: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	4,   // 217: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	122, // 218: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	122, // 219: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	122, // 220: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	122, // 221: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	122, // 222: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	122, // 223: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	122, // 224: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	122, // 225: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	17,  // 226: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	19,  // 227: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	122, // 228: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	122, // 229: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	122, // 230: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	42,  // 231: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	87,  // 232: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	90,  // 233: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	124, // 234: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	124, // 235: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	52,  // 236: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	54,  // 237: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	55,  // 238: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	132, // 239: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	58,  // 240: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	124, // 241: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	124, // 242: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	124, // 243: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	124, // 244: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	4,   // 245: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	17,  // 246: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	124, // 247: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	124, // 248: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	124, // 249: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	124, // 250: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	124, // 251: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	124, // 252: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	47,  // 253: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	42,  // 254: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	93,  // 255: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	148, // 256: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	144, // 257: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	95,  // 258: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	124, // 259: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	122, // 260: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	145, // 261: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	133, // 262: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	133, // 263: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	66,  // 264: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	133, // 265: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	4,   // 266: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	133, // 267: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	133, // 268: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	133, // 269: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	135, // 270: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	70,  // 271: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	123, // 272: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	123, // 273: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	77,  // 274: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	123, // 275: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	4,   // 276: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	138, // 277: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	138, // 278: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	74,  // 279: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	138, // 280: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	4,   // 281: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	80,  // 282: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	80,  // 283: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	4,   // 284: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	139, // 285: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	82,  // 286: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	4,   // 287: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	84,  // 288: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	201, // [201:289] is the sub-list for method output_type
+	113, // [113:201] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }

@@ -2112,6 +2112,8 @@ type Share struct {
 	Members int32 `protobuf:"varint,333,opt,name=members,proto3" json:"members,omitempty"`
 	// When a complete copy of it was last removed, if ever.
 	CopyRemovedAt *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=copy_removed_at,json=copyRemovedAt,proto3" json:"copy_removed_at,omitempty"`
+	// The steps that ReplicateDataset has yet to take, until the share gets a second replica. Operators only.
+	WantedCopy    *WantedCopy `protobuf:"bytes,420,opt,name=wanted_copy,json=wantedCopy,proto3" json:"wanted_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2524,6 +2526,107 @@ func (x *Share) GetCopyRemovedAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Share) GetWantedCopy() *WantedCopy {
+	if x != nil {
+		return x.WantedCopy
+	}
+	return nil
+}
+
+// The part of a ReplicateDatasetRequest that follows the adoption, with the choices of its plan.
+type WantedCopy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// HOST#POOL.
+	ToHost        string   `protobuf:"bytes,1,opt,name=to_host,json=toHost,proto3" json:"to_host,omitempty"`
+	Allow         []string `protobuf:"bytes,2,rep,name=allow,proto3" json:"allow,omitempty"`
+	Copy          string   `protobuf:"bytes,3,opt,name=copy,proto3" json:"copy,omitempty"`
+	Into          string   `protobuf:"bytes,4,opt,name=into,proto3" json:"into,omitempty"`
+	KeepCopy      string   `protobuf:"bytes,5,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
+	NoHistory     bool     `protobuf:"varint,6,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
+	PruneEarlier  bool     `protobuf:"varint,7,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WantedCopy) Reset() {
+	*x = WantedCopy{}
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WantedCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WantedCopy) ProtoMessage() {}
+
+func (x *WantedCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WantedCopy.ProtoReflect.Descriptor instead.
+func (*WantedCopy) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *WantedCopy) GetToHost() string {
+	if x != nil {
+		return x.ToHost
+	}
+	return ""
+}
+
+func (x *WantedCopy) GetAllow() []string {
+	if x != nil {
+		return x.Allow
+	}
+	return nil
+}
+
+func (x *WantedCopy) GetCopy() string {
+	if x != nil {
+		return x.Copy
+	}
+	return ""
+}
+
+func (x *WantedCopy) GetInto() string {
+	if x != nil {
+		return x.Into
+	}
+	return ""
+}
+
+func (x *WantedCopy) GetKeepCopy() string {
+	if x != nil {
+		return x.KeepCopy
+	}
+	return ""
+}
+
+func (x *WantedCopy) GetNoHistory() bool {
+	if x != nil {
+		return x.NoHistory
+	}
+	return false
+}
+
+func (x *WantedCopy) GetPruneEarlier() bool {
+	if x != nil {
+		return x.PruneEarlier
+	}
+	return false
+}
+
 // Mirror is the membership of a writable share, whose replicas mirror each write synchronously. A
 // replica's directory tree is called its brick. Each change of slots or quorum raises the share's epoch.
 type Mirror struct {
@@ -2544,7 +2647,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2659,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2672,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Mirror) GetSlots() []*MirrorSlot {
@@ -2624,7 +2727,7 @@ type MirrorSlot struct {
 
 func (x *MirrorSlot) Reset() {
 	*x = MirrorSlot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2739,7 @@ func (x *MirrorSlot) String() string {
 func (*MirrorSlot) ProtoMessage() {}
 
 func (x *MirrorSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2752,7 @@ func (x *MirrorSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSlot.ProtoReflect.Descriptor instead.
 func (*MirrorSlot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *MirrorSlot) GetReplicaId() string {
@@ -2699,7 +2802,7 @@ type ShareOrigin struct {
 
 func (x *ShareOrigin) Reset() {
 	*x = ShareOrigin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2814,7 @@ func (x *ShareOrigin) String() string {
 func (*ShareOrigin) ProtoMessage() {}
 
 func (x *ShareOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2827,7 @@ func (x *ShareOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareOrigin.ProtoReflect.Descriptor instead.
 func (*ShareOrigin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ShareOrigin) GetShareId() string {
@@ -2769,7 +2872,7 @@ type ReplicaHistory struct {
 
 func (x *ReplicaHistory) Reset() {
 	*x = ReplicaHistory{}
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2781,7 +2884,7 @@ func (x *ReplicaHistory) String() string {
 func (*ReplicaHistory) ProtoMessage() {}
 
 func (x *ReplicaHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2794,7 +2897,7 @@ func (x *ReplicaHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHistory.ProtoReflect.Descriptor instead.
 func (*ReplicaHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReplicaHistory) GetReplicaId() string {
@@ -2864,7 +2967,7 @@ type HistoryExtent struct {
 
 func (x *HistoryExtent) Reset() {
 	*x = HistoryExtent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2876,7 +2979,7 @@ func (x *HistoryExtent) String() string {
 func (*HistoryExtent) ProtoMessage() {}
 
 func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2889,7 +2992,7 @@ func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryExtent.ProtoReflect.Descriptor instead.
 func (*HistoryExtent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HistoryExtent) GetSince() *timestamppb.Timestamp {
@@ -2951,7 +3054,7 @@ type HistoryState struct {
 
 func (x *HistoryState) Reset() {
 	*x = HistoryState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2963,7 +3066,7 @@ func (x *HistoryState) String() string {
 func (*HistoryState) ProtoMessage() {}
 
 func (x *HistoryState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2976,7 +3079,7 @@ func (x *HistoryState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryState.ProtoReflect.Descriptor instead.
 func (*HistoryState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HistoryState) GetGuid() uint64 {
@@ -3057,7 +3160,7 @@ type Serving struct {
 
 func (x *Serving) Reset() {
 	*x = Serving{}
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3172,7 @@ func (x *Serving) String() string {
 func (*Serving) ProtoMessage() {}
 
 func (x *Serving) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3185,7 @@ func (x *Serving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Serving.ProtoReflect.Descriptor instead.
 func (*Serving) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Serving) GetState() ServingState {
@@ -3189,7 +3292,7 @@ type Fencing struct {
 
 func (x *Fencing) Reset() {
 	*x = Fencing{}
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3304,7 @@ func (x *Fencing) String() string {
 func (*Fencing) ProtoMessage() {}
 
 func (x *Fencing) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3317,7 @@ func (x *Fencing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fencing.ProtoReflect.Descriptor instead.
 func (*Fencing) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Fencing) GetEpoch() uint64 {
@@ -3463,7 +3566,7 @@ type UnknownReplica struct {
 
 func (x *UnknownReplica) Reset() {
 	*x = UnknownReplica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +3578,7 @@ func (x *UnknownReplica) String() string {
 func (*UnknownReplica) ProtoMessage() {}
 
 func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +3591,7 @@ func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplica.ProtoReflect.Descriptor instead.
 func (*UnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UnknownReplica) GetReplicaId() string {
@@ -3589,7 +3692,7 @@ type SecondConsent struct {
 
 func (x *SecondConsent) Reset() {
 	*x = SecondConsent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3601,7 +3704,7 @@ func (x *SecondConsent) String() string {
 func (*SecondConsent) ProtoMessage() {}
 
 func (x *SecondConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3614,7 +3717,7 @@ func (x *SecondConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecondConsent.ProtoReflect.Descriptor instead.
 func (*SecondConsent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SecondConsent) GetAskedBy() string {
@@ -3665,7 +3768,7 @@ type Preparation struct {
 
 func (x *Preparation) Reset() {
 	*x = Preparation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3677,7 +3780,7 @@ func (x *Preparation) String() string {
 func (*Preparation) ProtoMessage() {}
 
 func (x *Preparation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3690,7 +3793,7 @@ func (x *Preparation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preparation.ProtoReflect.Descriptor instead.
 func (*Preparation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Preparation) GetTargetReplicaId() string {
@@ -3781,7 +3884,7 @@ type WriteRight struct {
 
 func (x *WriteRight) Reset() {
 	*x = WriteRight{}
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3896,7 @@ func (x *WriteRight) String() string {
 func (*WriteRight) ProtoMessage() {}
 
 func (x *WriteRight) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3909,7 @@ func (x *WriteRight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRight.ProtoReflect.Descriptor instead.
 func (*WriteRight) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WriteRight) GetReplicaId() string {
@@ -3897,7 +4000,7 @@ type LineageEntry struct {
 
 func (x *LineageEntry) Reset() {
 	*x = LineageEntry{}
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4012,7 @@ func (x *LineageEntry) String() string {
 func (*LineageEntry) ProtoMessage() {}
 
 func (x *LineageEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4025,7 @@ func (x *LineageEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineageEntry.ProtoReflect.Descriptor instead.
 func (*LineageEntry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LineageEntry) GetEpoch() uint64 {
@@ -3984,7 +4087,7 @@ type Consent struct {
 
 func (x *Consent) Reset() {
 	*x = Consent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3996,7 +4099,7 @@ func (x *Consent) String() string {
 func (*Consent) ProtoMessage() {}
 
 func (x *Consent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4009,7 +4112,7 @@ func (x *Consent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consent.ProtoReflect.Descriptor instead.
 func (*Consent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Consent) GetMaxLoss() *durationpb.Duration {
@@ -4065,7 +4168,7 @@ type LossReport struct {
 
 func (x *LossReport) Reset() {
 	*x = LossReport{}
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4180,7 @@ func (x *LossReport) String() string {
 func (*LossReport) ProtoMessage() {}
 
 func (x *LossReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4193,7 @@ func (x *LossReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossReport.ProtoReflect.Descriptor instead.
 func (*LossReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LossReport) GetEpochFrom() uint64 {
@@ -4181,7 +4284,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4296,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4309,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Loss) GetAt() *timestamppb.Timestamp {
@@ -4257,7 +4360,7 @@ type LostSnapshot struct {
 
 func (x *LostSnapshot) Reset() {
 	*x = LostSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4269,7 +4372,7 @@ func (x *LostSnapshot) String() string {
 func (*LostSnapshot) ProtoMessage() {}
 
 func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4282,7 +4385,7 @@ func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostSnapshot.ProtoReflect.Descriptor instead.
 func (*LostSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LostSnapshot) GetSnapshotId() string {
@@ -4391,7 +4494,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4403,7 +4506,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4416,7 +4519,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Replica) GetId() string {
@@ -4716,7 +4819,7 @@ type FormerKeep struct {
 
 func (x *FormerKeep) Reset() {
 	*x = FormerKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4728,7 +4831,7 @@ func (x *FormerKeep) String() string {
 func (*FormerKeep) ProtoMessage() {}
 
 func (x *FormerKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4741,7 +4844,7 @@ func (x *FormerKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerKeep.ProtoReflect.Descriptor instead.
 func (*FormerKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FormerKeep) GetKeep() string {
@@ -4787,7 +4890,7 @@ type ManualReset struct {
 
 func (x *ManualReset) Reset() {
 	*x = ManualReset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4799,7 +4902,7 @@ func (x *ManualReset) String() string {
 func (*ManualReset) ProtoMessage() {}
 
 func (x *ManualReset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4812,7 +4915,7 @@ func (x *ManualReset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualReset.ProtoReflect.Descriptor instead.
 func (*ManualReset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ManualReset) GetStatus() Status {
@@ -4883,7 +4986,7 @@ type ReplicaObservation struct {
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4895,7 +4998,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4908,7 +5011,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -5084,7 +5187,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5096,7 +5199,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5109,7 +5212,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -5184,7 +5287,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5196,7 +5299,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5209,7 +5312,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -5264,7 +5367,7 @@ type KeepPolicy struct {
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5276,7 +5379,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5289,7 +5392,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -5335,7 +5438,7 @@ type KeepRule struct {
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5347,7 +5450,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5360,7 +5463,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -5395,7 +5498,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5407,7 +5510,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5420,7 +5523,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -5452,7 +5555,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5567,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5580,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -5540,7 +5643,7 @@ type RetentionPreview struct {
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5552,7 +5655,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5565,7 +5668,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -5663,7 +5766,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5675,7 +5778,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5688,7 +5791,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -5823,7 +5926,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5835,7 +5938,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5848,7 +5951,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -5952,7 +6055,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5964,7 +6067,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5977,7 +6080,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -6031,7 +6134,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6146,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6056,7 +6159,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -6146,7 +6249,7 @@ type ManageFinding struct {
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6158,7 +6261,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6171,7 +6274,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -6367,7 +6470,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6379,7 +6482,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6392,7 +6495,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -6453,7 +6556,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6465,7 +6568,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6478,7 +6581,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -6605,7 +6708,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6617,7 +6720,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6630,7 +6733,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Snapshot) GetId() string {
@@ -6816,7 +6919,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6828,7 +6931,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6841,7 +6944,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -6945,7 +7048,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6957,7 +7060,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6970,7 +7073,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AccessRule) GetId() string {
@@ -7084,7 +7187,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7096,7 +7199,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7109,7 +7212,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -7143,7 +7246,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7258,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7271,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -7199,7 +7302,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7211,7 +7314,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7224,7 +7327,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -7315,7 +7418,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7327,7 +7430,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7340,7 +7443,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Host) GetId() string {
@@ -7583,7 +7686,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7595,7 +7698,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7608,7 +7711,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -7647,7 +7750,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7659,7 +7762,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7672,7 +7775,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -7739,7 +7842,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7751,7 +7854,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7764,7 +7867,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Pool) GetName() string {
@@ -7897,7 +8000,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7909,7 +8012,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7922,7 +8025,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -7966,7 +8069,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8081,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8094,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -8046,7 +8149,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8058,7 +8161,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8071,7 +8174,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -8113,7 +8216,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8125,7 +8228,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8138,7 +8241,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UserMessage) GetId() string {
@@ -8236,7 +8339,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8248,7 +8351,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8261,7 +8364,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -8290,7 +8393,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8302,7 +8405,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8315,7 +8418,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -8348,7 +8451,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8360,7 +8463,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8373,7 +8476,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -8398,7 +8501,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8410,7 +8513,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8423,7 +8526,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -8481,7 +8584,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8493,7 +8596,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8506,7 +8609,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -8536,7 +8639,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8548,7 +8651,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8561,7 +8664,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -8598,7 +8701,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8610,7 +8713,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8623,7 +8726,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -8692,7 +8795,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8704,7 +8807,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8717,7 +8820,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -8862,7 +8965,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8874,7 +8977,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8887,7 +8990,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -8941,7 +9044,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8953,7 +9056,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8966,7 +9069,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *User) GetId() string {
@@ -9069,7 +9172,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9081,7 +9184,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9197,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Lock) GetId() string {
@@ -9180,7 +9283,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9192,7 +9295,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9205,7 +9308,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -9244,7 +9347,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9256,7 +9359,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9269,7 +9372,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -9339,7 +9442,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9351,7 +9454,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9364,7 +9467,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -9482,7 +9585,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9494,7 +9597,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9507,7 +9610,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -9534,7 +9637,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9546,7 +9649,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9559,7 +9662,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NextStep) GetText() string {
@@ -9587,7 +9690,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9599,7 +9702,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9612,7 +9715,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -9658,7 +9761,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9670,7 +9773,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9683,7 +9786,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -9735,7 +9838,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9747,7 +9850,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9760,7 +9863,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -9853,7 +9956,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9865,7 +9968,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9878,7 +9981,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -9929,7 +10032,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9941,7 +10044,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9954,7 +10057,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -10025,7 +10128,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10037,7 +10140,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10050,7 +10153,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -10079,7 +10182,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10091,7 +10194,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10104,7 +10207,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -10144,7 +10247,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10156,7 +10259,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10169,7 +10272,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -10261,7 +10364,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10273,7 +10376,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10286,7 +10389,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -10361,7 +10464,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa3\x13\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xda\x13\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -10426,13 +10529,25 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"memberName\x12\"\n" +
 	"\x04tree\x18\xcc\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12\x19\n" +
 	"\amembers\x18\xcd\x02 \x01(\x05R\amembers\x12C\n" +
-	"\x0fcopy_removed_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rcopyRemovedAt\x1a;\n" +
+	"\x0fcopy_removed_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rcopyRemovedAt\x125\n" +
+	"\vwanted_copy\x18\xa4\x03 \x01(\v2\x13.tarn.v1.WantedCopyR\n" +
+	"wantedCopy\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xad\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc4\x01\n" +
+	"\n" +
+	"WantedCopy\x12\x17\n" +
+	"\ato_host\x18\x01 \x01(\tR\x06toHost\x12\x14\n" +
+	"\x05allow\x18\x02 \x03(\tR\x05allow\x12\x12\n" +
+	"\x04copy\x18\x03 \x01(\tR\x04copy\x12\x12\n" +
+	"\x04into\x18\x04 \x01(\tR\x04into\x12\x1b\n" +
+	"\tkeep_copy\x18\x05 \x01(\tR\bkeepCopy\x12\x1d\n" +
+	"\n" +
+	"no_history\x18\x06 \x01(\bR\tnoHistory\x12#\n" +
+	"\rprune_earlier\x18\a \x01(\bR\fpruneEarlier\"\xad\x01\n" +
 	"\x06Mirror\x12)\n" +
 	"\x05slots\x18\x01 \x03(\v2\x13.tarn.v1.MirrorSlotR\x05slots\x12\x16\n" +
 	"\x06quorum\x18\x02 \x01(\rR\x06quorum\x12\x1a\n" +
@@ -11522,7 +11637,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -11555,305 +11670,307 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(HeldOrderKind)(0),            // 28: tarn.v1.HeldOrderKind
 	(*ShareType)(nil),             // 29: tarn.v1.ShareType
 	(*Share)(nil),                 // 30: tarn.v1.Share
-	(*Mirror)(nil),                // 31: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 32: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 33: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 34: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 35: tarn.v1.HistoryExtent
-	(*HistoryState)(nil),          // 36: tarn.v1.HistoryState
-	(*Serving)(nil),               // 37: tarn.v1.Serving
-	(*Fencing)(nil),               // 38: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 39: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 40: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 41: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 42: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 43: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 44: tarn.v1.Consent
-	(*LossReport)(nil),            // 45: tarn.v1.LossReport
-	(*Loss)(nil),                  // 46: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 47: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 48: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 49: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 50: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 51: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 52: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 53: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 54: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 55: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 56: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 57: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 58: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 59: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 60: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 61: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 62: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 63: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 64: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 65: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 66: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 67: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 68: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 69: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 70: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 71: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 72: tarn.v1.Host
-	(*DrainTarget)(nil),           // 73: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 74: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 75: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 76: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 77: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 78: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 79: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 80: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 81: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 82: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 83: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 84: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 85: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 86: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 87: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 88: tarn.v1.AuditLink
-	(*User)(nil),                  // 89: tarn.v1.User
-	(*Lock)(nil),                  // 90: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 91: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 92: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 93: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 94: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 95: tarn.v1.NextStep
-	(*Tree)(nil),                  // 96: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 97: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 98: tarn.v1.TreeSurvey
-	(*TreeDataset)(nil),           // 99: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 100: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 101: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 102: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 103: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 104: tarn.v1.HeldOrder
-	nil,                           // 105: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 106: tarn.v1.Share.MetadataEntry
-	nil,                           // 107: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 108: tarn.v1.Replica.MetadataEntry
-	nil,                           // 109: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 110: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 111: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 112: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 113: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 114: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 115: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 116: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 117: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 118: tarn.v1.CopyLabel.ExtraSpecsEntry
-	(*timestamppb.Timestamp)(nil), // 119: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 120: google.protobuf.Duration
+	(*WantedCopy)(nil),            // 31: tarn.v1.WantedCopy
+	(*Mirror)(nil),                // 32: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 33: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 34: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 35: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 36: tarn.v1.HistoryExtent
+	(*HistoryState)(nil),          // 37: tarn.v1.HistoryState
+	(*Serving)(nil),               // 38: tarn.v1.Serving
+	(*Fencing)(nil),               // 39: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 40: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 41: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 42: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 43: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 44: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 45: tarn.v1.Consent
+	(*LossReport)(nil),            // 46: tarn.v1.LossReport
+	(*Loss)(nil),                  // 47: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 48: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 49: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 50: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 51: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 52: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 53: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 54: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 55: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 56: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 57: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 58: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 59: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 60: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 61: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 62: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 63: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 64: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 65: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 66: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 67: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 68: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 69: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 70: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 71: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 72: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 73: tarn.v1.Host
+	(*DrainTarget)(nil),           // 74: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 75: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 76: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 77: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 78: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 79: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 80: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 81: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 82: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 83: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 84: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 85: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 86: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 87: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 88: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 89: tarn.v1.AuditLink
+	(*User)(nil),                  // 90: tarn.v1.User
+	(*Lock)(nil),                  // 91: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 92: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 93: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 94: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 95: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 96: tarn.v1.NextStep
+	(*Tree)(nil),                  // 97: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 98: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 99: tarn.v1.TreeSurvey
+	(*TreeDataset)(nil),           // 100: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 101: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 102: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 103: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 104: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 105: tarn.v1.HeldOrder
+	nil,                           // 106: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 107: tarn.v1.Share.MetadataEntry
+	nil,                           // 108: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 109: tarn.v1.Replica.MetadataEntry
+	nil,                           // 110: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 111: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 112: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 113: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 114: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 115: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 116: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 117: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 118: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 119: tarn.v1.CopyLabel.ExtraSpecsEntry
+	(*timestamppb.Timestamp)(nil), // 120: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 121: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	105, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	119, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	119, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	106, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	120, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	120, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	106, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	120, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	119, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	119, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	38,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	107, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	121, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	120, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	120, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	39,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	107, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	46,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	119, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	108, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	47,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	120, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	65,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	37,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	91,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	33,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	34,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	31,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	93,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	96,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	119, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	32,  // 24: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 25: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	119, // 26: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	35,  // 27: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	49,  // 28: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	119, // 29: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	119, // 30: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 31: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 32: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 33: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	119, // 34: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 35: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 36: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 37: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	44,  // 38: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	45,  // 39: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	119, // 40: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	43,  // 41: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	41,  // 42: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	40,  // 43: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	119, // 44: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	39,  // 45: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	42,  // 46: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	25,  // 47: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	102, // 48: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	119, // 49: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	60,  // 50: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	119, // 51: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	119, // 52: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	119, // 53: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	44,  // 54: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	40,  // 55: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 56: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	119, // 57: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 58: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 59: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 60: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	119, // 61: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	119, // 62: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	120, // 63: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	119, // 64: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	120, // 65: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	47,  // 66: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	119, // 67: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	119, // 68: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	45,  // 69: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	59,  // 70: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 71: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 72: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	119, // 73: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	119, // 74: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	119, // 75: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	108, // 76: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	65,  // 77: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	70,  // 78: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	119, // 79: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	53,  // 80: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	59,  // 81: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	51,  // 82: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	92,  // 83: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	119, // 84: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	50,  // 85: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	100, // 86: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	49,  // 87: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	119, // 88: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 89: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 90: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	119, // 91: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	119, // 92: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	120, // 93: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	52,  // 94: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 95: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	119, // 96: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	53,  // 97: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 98: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	35,  // 99: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	120, // 100: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	120, // 101: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 102: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	119, // 103: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	55,  // 104: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	119, // 105: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	120, // 106: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	120, // 107: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	119, // 108: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 109: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	119, // 110: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	56,  // 111: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	119, // 112: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	57,  // 113: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	119, // 114: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	119, // 115: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	60,  // 116: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 117: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	119, // 118: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	59,  // 119: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	62,  // 120: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	119, // 121: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	119, // 122: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	98,  // 123: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	119, // 124: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	119, // 125: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	119, // 126: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 127: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	109, // 128: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	119, // 129: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	119, // 130: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	119, // 131: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 132: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 133: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 134: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	119, // 135: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	119, // 136: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 137: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	110, // 138: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	119, // 139: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	119, // 140: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 141: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	111, // 142: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	119, // 143: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	75,  // 144: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 145: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 146: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 147: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	119, // 148: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	119, // 149: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	112, // 150: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	60,  // 151: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	119, // 152: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 153: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	119, // 154: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	71,  // 155: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	119, // 156: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	74,  // 157: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	73,  // 158: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	2,   // 159: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	113, // 160: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	119, // 161: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	114, // 162: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	119, // 163: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	119, // 164: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	120, // 165: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	120, // 166: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 167: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	120, // 168: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	45,  // 169: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	85,  // 170: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	115, // 171: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	119, // 172: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	119, // 173: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	119, // 174: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	119, // 175: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 176: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	119, // 177: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	119, // 178: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	119, // 179: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 180: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	94,  // 181: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 182: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	119, // 183: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 184: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	45,  // 185: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 186: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 187: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	119, // 188: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	97,  // 189: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	116, // 190: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	99,  // 191: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	117, // 192: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	97,  // 193: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	120, // 194: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	119, // 195: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	101, // 196: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	119, // 197: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	96,  // 198: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	118, // 199: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 200: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	119, // 201: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	202, // [202:202] is the sub-list for method output_type
-	202, // [202:202] is the sub-list for method input_type
-	202, // [202:202] is the sub-list for extension type_name
-	202, // [202:202] is the sub-list for extension extendee
-	0,   // [0:202] is the sub-list for field type_name
+	66,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	38,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	92,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	34,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	35,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	32,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	94,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	97,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	120, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	31,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
+	33,  // 25: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 26: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	120, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	36,  // 28: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	50,  // 29: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	120, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	120, // 31: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 32: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 33: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 34: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	120, // 35: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 36: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 37: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 38: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	45,  // 39: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	46,  // 40: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	120, // 41: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	44,  // 42: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	42,  // 43: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	41,  // 44: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	120, // 45: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	40,  // 46: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	43,  // 47: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	25,  // 48: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	103, // 49: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	120, // 50: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	61,  // 51: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	120, // 52: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	120, // 53: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	120, // 54: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	45,  // 55: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	41,  // 56: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 57: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	120, // 58: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 59: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 60: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	22,  // 61: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	120, // 62: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	120, // 63: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	121, // 64: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	120, // 65: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	121, // 66: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	48,  // 67: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	120, // 68: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	120, // 69: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	46,  // 70: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	60,  // 71: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 72: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 73: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	120, // 74: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	120, // 75: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	120, // 76: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	109, // 77: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	66,  // 78: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	71,  // 79: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	120, // 80: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	54,  // 81: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	60,  // 82: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	52,  // 83: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	93,  // 84: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	120, // 85: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	51,  // 86: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	101, // 87: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	50,  // 88: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	120, // 89: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 90: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 91: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	120, // 92: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	120, // 93: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	121, // 94: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	53,  // 95: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 96: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	120, // 97: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	54,  // 98: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 99: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	36,  // 100: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	121, // 101: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	121, // 102: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 103: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	120, // 104: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	56,  // 105: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	120, // 106: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	121, // 107: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	121, // 108: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	120, // 109: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 110: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	120, // 111: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	57,  // 112: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	120, // 113: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	58,  // 114: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	120, // 115: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	120, // 116: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	61,  // 117: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 118: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	120, // 119: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	60,  // 120: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	63,  // 121: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	120, // 122: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	120, // 123: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	99,  // 124: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	120, // 125: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	120, // 126: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	120, // 127: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 128: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	110, // 129: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	120, // 130: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	120, // 131: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	120, // 132: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 133: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 134: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 135: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	120, // 136: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	120, // 137: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 138: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	111, // 139: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	120, // 140: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	120, // 141: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 142: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	112, // 143: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	120, // 144: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	76,  // 145: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 146: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 147: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 148: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	120, // 149: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	120, // 150: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	113, // 151: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	61,  // 152: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	120, // 153: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 154: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	120, // 155: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	72,  // 156: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	120, // 157: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	75,  // 158: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	74,  // 159: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	2,   // 160: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	114, // 161: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	120, // 162: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	115, // 163: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	120, // 164: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	120, // 165: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	121, // 166: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	121, // 167: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 168: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	121, // 169: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	46,  // 170: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	86,  // 171: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	116, // 172: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	120, // 173: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	120, // 174: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	120, // 175: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	120, // 176: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 177: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	120, // 178: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	120, // 179: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	120, // 180: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 181: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	95,  // 182: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 183: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	120, // 184: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 185: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	46,  // 186: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 187: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 188: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	120, // 189: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	98,  // 190: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	117, // 191: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	100, // 192: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	118, // 193: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	98,  // 194: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	121, // 195: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	120, // 196: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	102, // 197: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	120, // 198: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	97,  // 199: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	119, // 200: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 201: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	120, // 202: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	203, // [203:203] is the sub-list for method output_type
+	203, // [203:203] is the sub-list for method input_type
+	203, // [203:203] is the sub-list for extension type_name
+	203, // [203:203] is the sub-list for extension extendee
+	0,   // [0:203] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -11861,15 +11978,15 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
-	file_tarn_v1_types_proto_msgTypes[34].OneofWrappers = []any{}
-	file_tarn_v1_types_proto_msgTypes[36].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[35].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   90,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
