@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/replicate"
 	"tarn/internal/config"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -79,7 +80,7 @@ func (e leasedExports) Remove(ctx context.Context, mountpoint string) error {
 // renewAddresses periodically extends the endpoints' addresses to the current ends of their leases,
 // and asks workers to export again where an endpoint is broken. It runs until ctx ends.
 func (a *Agent) renewAddresses(ctx context.Context) error {
-	for failing := false; len(a.cfg.Interfaces) > 0 && wait(ctx, a.cfg.Lease.Renew/4) == nil; {
+	for failing := false; len(a.cfg.Interfaces) > 0 && loop.Sleep(ctx, a.cfg.Lease.Renew/4) == nil; {
 		found, err := a.exports.Renew(ctx, a.lease.ends())
 		if err != nil && !failing && ctx.Err() == nil {
 			a.cfg.Logger.Error("service addresses expire unless they can be renewed", "err", err)

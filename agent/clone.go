@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"tarn/internal/durable"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -106,7 +107,7 @@ func (a *Agent) runSuperseded(ctx context.Context) error {
 				}
 			}
 			a.reportSuperseded(ctx, sequence)
-			if wait(ctx, a.cfg.ReportInterval) != nil {
+			if loop.Sleep(ctx, a.cfg.ReportInterval) != nil {
 				return nil
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -66,7 +67,7 @@ func (o *exportOrder) await(ctx context.Context, patience time.Duration, others 
 	defer cancel()
 	for _, as := range others {
 		for pending(as.GetReplicaId()) {
-			if wait(ctx, orderPoll) != nil {
+			if loop.Sleep(ctx, orderPoll) != nil {
 				return
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"tarn/agent/assigned"
 	"tarn/agent/pools"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -64,7 +65,7 @@ func (f *follower) Run(ctx context.Context) error {
 			}
 		default:
 			f.log.Warn("assignments could not be read", "err", err)
-			if backoff(ctx, failures) != nil {
+			if loop.Backoff(ctx, failures) != nil {
 				return nil
 			}
 			failures++
@@ -114,7 +115,7 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 		return err
 	}
 	if resp.GetRevision() < known {
-		return wait(ctx, stalePause)
+		return loop.Sleep(ctx, stalePause)
 	}
 	var change assigned.Change
 	if !resp.GetUnchanged() {
@@ -130,7 +131,7 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 		return err
 	}
 	f.assign(change, purges)
-	return wait(ctx, min(gatherFactor*time.Since(begun), gatherMost))
+	return loop.Sleep(ctx, min(gatherFactor*time.Since(begun), gatherMost))
 }
 
 // assign applies a change of the assignments. It updates the lease first, so that revoked rights to

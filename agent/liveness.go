@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tarn/agent/lease"
+	"tarn/internal/loop"
 )
 
 // Names of the loops that the liveness check monitors.
@@ -45,7 +46,7 @@ func newLiveness(cfg Config) *liveness {
 		limits: map[string]time.Duration{
 			loopWatch:    l.Renew + roundSlack,
 			loopRenewals: 3*l.Renew + l.Margin + roundSlack,
-			loopFollow:   max(pollWait+pollGrace, callTimeout+longestWait) + roundSlack,
+			loopFollow:   max(pollWait+pollGrace, callTimeout+loop.LongestBackoff) + roundSlack,
 			loopReports:  cfg.ReportInterval + callTimeout + roundSlack,
 		},
 	}

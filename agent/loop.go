@@ -3,10 +3,10 @@ package agent
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
-	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"tarn/internal/loop"
 )
 
 // runAll runs parts concurrently until ctx ends or one of them fails.
@@ -30,32 +30,4 @@ func ignoreCanceled(ctx context.Context, err error) error {
 // signal wakes the loop that receives from it. It has a buffer of one, so repeated sends coalesce.
 type signal chan struct{}
 
-func (s signal) send() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-const (
-	firstPause  = 100 * time.Millisecond
-	longestWait = 5 * time.Second
-)
-
-// backoff sleeps before a retry: 100 ms, doubled for each earlier failure up to 5 s. Half of the pause
-// is random, so that hosts do not retry in step.
-func backoff(ctx context.Context, failures int) error {
-	pause := min(firstPause<<min(failures, 6), longestWait)
-	return wait(ctx, pause/2+rand.N(pause/2+1))
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}
+func (s signal) send() { loop.Wake(s) }

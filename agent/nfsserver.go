@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/export"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -71,14 +72,8 @@ func (s *nfsServer) run(ctx context.Context) error {
 	if s.ask == nil {
 		return nil
 	}
-	ticker := time.NewTicker(serverEvery)
-	defer ticker.Stop()
-	for failed := 0; ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	failed := 0
+	for range loop.Ticks(ctx, serverEvery) {
 		var err error
 		if s.workers.exporting() {
 			err = s.ask(ctx)
@@ -90,6 +85,7 @@ func (s *nfsServer) run(ctx context.Context) error {
 			s.note(err)
 		}
 	}
+	return nil
 }
 
 func (s *nfsServer) note(err error) {

@@ -130,8 +130,5 @@ func (w *workers) datasetOf(replicaID string) string {
 
 // unlessMissing returns nil if err says that there is no file system of that name.
 func unlessMissing(err error) error {
-	if errors.Is(err, zfs.ErrNotExist) || errors.Is(err, zfs.ErrInvalid) {
-		return nil
-	}
-	return err
+	return zfs.Ignore(zfs.Ignore(err, zfs.ErrNotExist), zfs.ErrInvalid)
 }

@@ -64,7 +64,7 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err erro
 	seen := inventory.New(storage.Storage, cfg.root(pool))
 	p.inventories[pool] = seen
 	p.properties = append(p.properties, &pools.Properties{Inventory: seen, Set: storage.Set, Log: cfg.Logger, Workers: func() []*replicate.Worker { return p.workers.on(pool) }})
-	p.rooms[pool] = &pools.Room{Storage: storage, Inventory: seen, Freeing: storage.freeingFunc(pool), Log: cfg.Logger, Replicas: func() (list []pools.Shedder) {
+	p.rooms[pool] = &pools.Room{Inventory: seen, Freeing: storage.freeingFunc(pool), Log: cfg.Logger, Replicas: func() (list []pools.Shedder) {
 		for _, w := range p.workers.on(pool) {
 			list = append(list, w)
 		}

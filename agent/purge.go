@@ -9,6 +9,7 @@ import (
 
 	"tarn/agent/divergent"
 	"tarn/agent/pools"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -51,6 +52,6 @@ func (p *purger) awaitUnlisted(ctx context.Context, o *tarnv1.PurgeOrder) {
 	ctx, cancel := context.WithTimeout(ctx, unlistFor)
 	defer cancel()
 	listed := func(c *tarnv1.DivergentCopy) bool { return c.GetGuid() == o.GetGuid() }
-	for slices.ContainsFunc(w.Report().GetDivergentCopies(), listed) && wait(ctx, coalesce/2) == nil {
+	for slices.ContainsFunc(w.Report().GetDivergentCopies(), listed) && loop.Sleep(ctx, coalesce/2) == nil {
 	}
 }

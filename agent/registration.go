@@ -17,6 +17,7 @@ import (
 	"tarn/agent/pools"
 	"tarn/internal/config"
 	"tarn/internal/extraspec"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -230,7 +231,7 @@ func (r *registration) register(ctx context.Context, attempt func()) error {
 			return ctx.Err()
 		}
 		r.cfg.Logger.Warn("control plane does not take the registration yet", "attempt", failures+1, "err", err)
-		if err := backoff(ctx, failures); err != nil {
+		if err := loop.Backoff(ctx, failures); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/loop"
 	"tarn/internal/protostrings"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -49,7 +50,7 @@ func (r *reporter) send(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-r.reports.news:
-			if wait(ctx, coalesce) != nil {
+			if loop.Sleep(ctx, coalesce) != nil {
 				return nil
 			}
 		case <-timer.C:

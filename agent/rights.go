@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/lease"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -91,7 +92,7 @@ func (s *savedRights) run(ctx context.Context) error {
 			s.log.Warn("a restart of the agent would interrupt its shares", "err", err)
 		}
 		failing = err != nil
-		_ = wait(ctx, coalesce)
+		_ = loop.Sleep(ctx, coalesce)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -89,7 +90,7 @@ func (a *Agent) awaitEach(ctx context.Context, patience time.Duration, doing str
 	defer cancel()
 	left := slices.Clone(all)
 	for told := time.Now(); ; {
-		if left = slices.DeleteFunc(left, done); len(left) == 0 || wait(ctx, shutdownPoll) != nil {
+		if left = slices.DeleteFunc(left, done); len(left) == 0 || loop.Sleep(ctx, shutdownPoll) != nil {
 			return len(left)
 		}
 		if time.Since(told) > 5*time.Second {

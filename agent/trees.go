@@ -16,6 +16,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/tree"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -74,7 +75,7 @@ func (t *trees) run(ctx context.Context) error {
 				t.cfg.Logger.Warn("the datasets of a group could not be listed or prepared", "share", as.GetShareName(), "err", err)
 			}
 		}
-		_ = wait(ctx, max(coalesce, time.Since(begun)))
+		_ = loop.Sleep(ctx, max(coalesce, time.Since(begun)))
 	}
 }
 
@@ -196,8 +197,10 @@ func (t *trees) poolOf(dataset string) *inventory.Pool {
 func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey *tarnv1.TreeSurvey, unseen []string, err error) {
 	pool := t.poolOf(in.Root)
 	var seen *inventory.View
+	maxAge := inventory.Fresh
 	if routine {
-		seen, err = pool.Datasets(ctx, surveyEvery/2, in.Root)
+		maxAge = surveyEvery / 2
+		seen, err = pool.Datasets(ctx, maxAge, in.Root)
 	} else {
 		seen, err = pool.Only(ctx, in.Root)
 	}
@@ -205,7 +208,7 @@ func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey
 		err = fmt.Errorf("%s: %w", in.Root, zfs.ErrNotExist)
 	}
 	if in.Datasets = seen.Tree(in.Root); err == nil {
-		in.Volumes, err = t.volumes(ctx, in)
+		in.Volumes, err = volumesOf(ctx, pool, maxAge, in)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -224,16 +227,12 @@ func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey
 	return survey, unseen, err
 }
 
-func (t *trees) volumes(ctx context.Context, in tree.Input) (all []tree.Volume, err error) {
-	host, ok := t.storage.(*zfs.Host)
-	if !ok {
-		return nil, nil
-	}
-	names, err := host.Volumes(ctx, in.Root)
-	for _, name := range slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, in.Base+"/") }) {
-		props, failed := host.Get(ctx, name, naming.Exclude, zfs.PropSpared)
-		volume := tree.Volume{Name: name, Exclude: props[naming.Exclude].Value, Spared: props[zfs.PropSpared].Source == zfs.SourceLocal}
-		all, err = append(all, volume), errors.Join(err, unlessMissing(failed))
+func volumesOf(ctx context.Context, pool *inventory.Pool, maxAge time.Duration, in tree.Input) (all []tree.Volume, err error) {
+	listed, err := pool.Volumes(ctx, maxAge, in.Root)
+	for _, name := range slices.Sorted(maps.Keys(listed)) {
+		if props := listed[name]; strings.HasPrefix(name, in.Root+"/") && !strings.HasPrefix(name, in.Base+"/") {
+			all = append(all, tree.Volume{Name: name, Exclude: props[naming.Exclude].Value, Spared: props[zfs.PropSpared].Source == zfs.SourceLocal})
+		}
 	}
 	return all, err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tarn/agent/export"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -16,7 +17,7 @@ const dismissEvery = 2 * time.Second
 // dismissClients gives the clients of waiting exports their error once the share has moved away or is deleted. A worker
 // does that, too, but there is none while the pool is missing, or after the replica has left. It runs until ctx ends.
 func (a *Agent) dismissClients(ctx context.Context) error {
-	for compared, failing := uint64(0), false; wait(ctx, dismissEvery) == nil; {
+	for compared, failing := uint64(0), false; loop.Sleep(ctx, dismissEvery) == nil; {
 		revision := a.workers.Revision()
 		if revision == compared && !failing || revision == 0 {
 			continue

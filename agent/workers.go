@@ -17,6 +17,7 @@ import (
 	"tarn/agent/assigned"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -178,7 +179,7 @@ func (w *workers) live(ctx context.Context, u *unit) {
 		if err != nil {
 			w.factory.refused(u.current(), err)
 			w.log.Log(ctx, levelOfRefusal(u.current(), err), "assignment cannot be followed", "replica", u.current().GetReplicaId(), "err", err)
-			if backoff(ctx, failures) != nil {
+			if loop.Backoff(ctx, failures) != nil {
 				return
 			}
 			failures++
@@ -196,7 +197,7 @@ func (w *workers) live(ctx context.Context, u *unit) {
 		if !asked {
 			w.factory.failed()
 			w.log.Error("worker ended; starting it again", "replica", u.current().GetReplicaId(), "err", err)
-			_ = backoff(ctx, failures)
+			_ = loop.Backoff(ctx, failures)
 			failures++
 		}
 	}

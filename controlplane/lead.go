@@ -11,6 +11,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/loop"
 	raftv1 "tarn/proto/tarn/raft/v1"
 )
 
@@ -115,14 +116,8 @@ func (n *Node) decide(ctx context.Context, cmd *raftv1.Command) error {
 // compareHashes makes every node compare its state hash with the leader's: once per term, which covers
 // state that was restored or replayed at startup, and then every hashEvery entries.
 func (n *Node) compareHashes(ctx context.Context) error {
-	ticker := time.Tick(hashCheck)
 	last, first := n.fsm.View().Index(), true
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, hashCheck) {
 		v := n.fsm.View()
 		if v.Index()-last < hashEvery && !first {
 			continue
@@ -137,6 +132,7 @@ func (n *Node) compareHashes(ctx context.Context) error {
 			last, first = v.Index(), false
 		}
 	}
+	return nil
 }
 
 // newID returns a version 7 UUID.

@@ -13,6 +13,7 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
@@ -72,10 +73,8 @@ func (n *Node) recordLags(ctx context.Context) error {
 		now := time.Now()
 		api.RecordLags(n.fsm.View(), n.soft, now)
 		pause := min(max(time.Second, 50*time.Since(now)), 4*time.Second)
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, time.Until(now.Add(pause))) != nil {
 			return nil
-		case <-time.After(time.Until(now.Add(pause))):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/policy"
+	"tarn/internal/loop"
 )
 
 // CheckPolicy loads a policy.yaml as a node would, and returns its differences from the built-in
@@ -90,14 +91,8 @@ func (n *Node) followPolicy(ctx context.Context) error {
 		return nil
 	}
 	n.notePolicy()
-	ticker := time.Tick(policyCheck)
 	complained := ""
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, policyCheck) {
 		before := n.policies.Policy()
 		changed, err := n.policies.load()
 		if err != nil && err.Error() != complained {
@@ -110,6 +105,7 @@ func (n *Node) followPolicy(ctx context.Context) error {
 			n.warnOfNewRights(before.Compare(n.policies.Policy()))
 		}
 	}
+	return nil
 }
 
 func (n *Node) notePolicy() {
@@ -136,16 +132,13 @@ const comparePause = 5 * time.Second
 // the leader until ctx ends.
 func (n *Node) comparePolicies(ctx context.Context) error {
 	defer n.policies.differing.Store(nil)
-	ticker := time.Tick(comparePause)
 	for {
 		if servers, err := n.consensus.Servers(); err == nil {
 			all := n.otherRules(ctx, servers)
 			n.policies.differing.Store(&all)
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, comparePause) != nil {
 			return nil
-		case <-ticker:
 		}
 	}
 }

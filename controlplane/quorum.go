@@ -13,6 +13,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/pair"
+	"tarn/internal/loop"
 	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -112,12 +113,7 @@ func (q *quorum) waitsFor() string {
 func (n *Node) logWaiting(ctx context.Context) error {
 	const every = 5 * time.Second
 	looks := 0
-	for ticker := time.Tick(every); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, every) {
 		text := n.quorum.waitsFor()
 		if looks++; text == "" {
 			looks = 0
@@ -126,4 +122,5 @@ func (n *Node) logWaiting(ctx context.Context) error {
 			n.log.Warn("this node waits", "why", text)
 		}
 	}
+	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/stonith"
 	"tarn/internal/config"
+	"tarn/internal/loop"
 )
 
 // StonithConfig is one [[stonith]] entry: commands that power storage hosts off. Their success proves
@@ -85,15 +86,9 @@ const (
 // each command it confirms its leadership with a majority, so that a node that was suspended does not
 // act on stale state.
 func (n *Node) switchOff(ctx context.Context) error {
-	ticker := time.Tick(stonithLook)
 	var running sync.WaitGroup
 	defer running.Wait()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, stonithLook) {
 		now := time.Now()
 		n.soft.ForgetStonith(now.Add(-stonithRetry))
 		view := n.fsm.View()
@@ -102,6 +97,7 @@ func (n *Node) switchOff(ctx context.Context) error {
 			running.Go(func() { n.shoot(ctx, shot) })
 		}
 	}
+	return nil
 }
 
 // errAlive aborts powering off a host that has reported again in the meantime.

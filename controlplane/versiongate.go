@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/controlplane/consensus"
+	"tarn/internal/loop"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	"tarn/raftfsm"
 )
@@ -95,9 +96,7 @@ func (g *versionGate) run(ctx context.Context, propose func(context.Context, *ra
 		if g.state.View().CommandVersion() >= g.newest {
 			return nil
 		}
-		select {
-		case <-time.After(gatePause):
-		case <-ctx.Done():
+		if loop.Sleep(ctx, gatePause) != nil {
 			return nil
 		}
 	}

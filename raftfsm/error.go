@@ -68,6 +68,18 @@ func missing(field, kind, id string) *Error {
 	return refuse(NotFound, field, "%s %q does not exist", kind, id)
 }
 
+// atRevision returns the record with an id, if it has the revision want. With 0 any revision will do.
+func atRevision[T interface{ GetRevision() uint64 }](kind string, find func(string) (T, bool), id string, want uint64) (T, *Error) {
+	record, ok := find(id)
+	if !ok {
+		return record, missing("id", kind, id)
+	}
+	if want != 0 && want != record.GetRevision() {
+		return record, stale(kind, id, record.GetRevision(), want)
+	}
+	return record, nil
+}
+
 func stale(kind, id string, have, want uint64) *Error {
 	return refuse(Aborted, "expected_revision",
 		"%s %q is at revision %d, not %d; read it again and retry", kind, id, have, want)

@@ -63,12 +63,9 @@ func (s *state) sameManaged(shareID, from string) bool {
 // unmanageShare marks the share's only replica for release from tarn. The record is deleted when its
 // host has confirmed.
 func (tx *txn) unmanageShare(c *raftv1.UnmanageShare) (*tarnv1.Share, *Error) {
-	s, ok := tx.s.Share(c.GetId())
-	if !ok {
-		return nil, missing("id", "share", c.GetId())
-	}
-	if want := c.GetExpectedRevision(); want != 0 && want != s.GetRevision() {
-		return nil, stale("share", c.GetId(), s.GetRevision(), want)
+	s, err := atRevision("share", tx.s.Share, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	if err := tx.checkUnmanageable(s); err != nil {
 		return nil, err
@@ -106,12 +103,9 @@ func (tx *txn) checkUnmanageable(s *tarnv1.Share) *Error {
 }
 
 func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Error) {
-	r, ok := tx.s.Replica(c.GetId())
-	if !ok {
-		return nil, missing("id", "replica", c.GetId())
-	}
-	if want := c.GetExpectedRevision(); want != 0 && want != r.GetRevision() {
-		return nil, stale("replica", c.GetId(), r.GetRevision(), want)
+	r, err := atRevision("replica", tx.s.Replica, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	s, _ := tx.s.Share(r.GetShareId())
 	f := s.GetFencing()

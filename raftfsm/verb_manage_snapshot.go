@@ -50,12 +50,9 @@ func (tx *txn) checkManagedSnapshot(s *tarnv1.Share, from string) *Error {
 // unmanageSnapshot marks a snapshot for release from tarn. An adopted snapshot gets its former ZFS
 // name back; one that tarn took keeps its name.
 func (tx *txn) unmanageSnapshot(c *raftv1.UnmanageSnapshot) (*tarnv1.Snapshot, *Error) {
-	snap, ok := tx.s.Snapshot(c.GetId())
-	if !ok {
-		return nil, missing("id", "snapshot", c.GetId())
-	}
-	if want := c.GetExpectedRevision(); want != 0 && want != snap.GetRevision() {
-		return nil, stale("snapshot", c.GetId(), snap.GetRevision(), want)
+	snap, err := atRevision("snapshot", tx.s.Snapshot, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	if err := tx.checkSnapshotUnmanageable(snap); err != nil {
 		return nil, err

@@ -236,12 +236,9 @@ func clearShareOutput(s *tarnv1.Share) {
 }
 
 func (tx *txn) updateShare(c *raftv1.UpdateShare) (*tarnv1.Share, *Error) {
-	old, ok := tx.s.Share(c.GetId())
-	if !ok {
-		return nil, missing("id", "share", c.GetId())
-	}
-	if want := c.GetExpectedRevision(); want != 0 && want != old.GetRevision() {
-		return nil, stale("share", c.GetId(), old.GetRevision(), want)
+	old, err := atRevision("share", tx.s.Share, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	if err := tx.checkNames(c.GetName(), c.GetDescription()); err != nil {
 		return nil, err
@@ -285,12 +282,9 @@ func (tx *txn) saveShare(old, next *tarnv1.Share) *tarnv1.Share {
 // deleteShare marks the share's replicas for deletion: the only one, or those that tarn:replicas
 // maintains. The record is removed when the active replica's host has confirmed.
 func (tx *txn) deleteShare(c *raftv1.DeleteShare) (*tarnv1.Share, *Error) {
-	s, ok := tx.s.Share(c.GetId())
-	if !ok {
-		return nil, missing("id", "share", c.GetId())
-	}
-	if want := c.GetExpectedRevision(); want != 0 && want != s.GetRevision() {
-		return nil, stale("share", c.GetId(), s.GetRevision(), want)
+	s, err := atRevision("share", tx.s.Share, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	if err := tx.checkShareDeletable(s, c.GetForce()); err != nil {
 		return nil, err

@@ -97,12 +97,9 @@ func (tx *txn) spreadInstances(snap *tarnv1.Snapshot, ids map[string]string) *Er
 }
 
 func (tx *txn) updateSnapshot(c *raftv1.UpdateSnapshot) (*tarnv1.Snapshot, *Error) {
-	old, ok := tx.s.Snapshot(c.GetId())
-	if !ok {
-		return nil, missing("id", "snapshot", c.GetId())
-	}
-	if want := c.GetExpectedRevision(); want != 0 && want != old.GetRevision() {
-		return nil, stale("snapshot", c.GetId(), old.GetRevision(), want)
+	old, err := atRevision("snapshot", tx.s.Snapshot, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	if err := tx.checkNames(c.GetName(), c.GetDescription()); err != nil {
 		return nil, err

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // settleTime bounds the wait for zfs-fuse to notice an unmount.
@@ -45,7 +47,7 @@ func untilSettled(ctx context.Context, patience time.Duration, try func() error)
 	begun, wait := time.Now(), 5*time.Millisecond
 	for tries := 1; ; tries++ {
 		err := try()
-		if !isStillBusy(err) || tries >= leastTries && time.Since(begun) > patience || pause(ctx, wait) != nil {
+		if !isStillBusy(err) || tries >= leastTries && time.Since(begun) > patience || loop.Sleep(ctx, wait) != nil {
 			return err
 		}
 		wait = min(2*wait, 100*time.Millisecond)
@@ -57,16 +59,6 @@ func untilSettled(ctx context.Context, patience time.Duration, try func() error)
 func isStillBusy(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && (e.Class == ErrBusy || strings.Contains(e.Text, "I/O error"))
-}
-
-// pause sleeps for d. If ctx ends first, it returns the context's error.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // propDetached is a user property that holds the device number, such as 0:42, of a mount that Fence
@@ -100,7 +92,7 @@ func (h *Host) detachedUsers(ctx context.Context, name string) error {
 	}
 	// The fencing process keeps the filesystem open for another letGoTick, and the daemon needs a
 	// moment to tear it down. Mounting earlier would attach to the filesystem being torn down.
-	if err := pause(ctx, settleTime); err != nil {
+	if err := loop.Sleep(ctx, settleTime); err != nil {
 		return &Error{Op: "unmount", Object: name, Class: err}
 	}
 	return h.Inherit(ctx, name, propDetached)

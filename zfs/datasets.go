@@ -129,10 +129,17 @@ func (h *Host) DatasetsOf(ctx context.Context, roots []string) (_ []Dataset, err
 	return h.describe(ctx, scope{roots: roots, below: true, optional: true})
 }
 
+// Each is Dataset for several filesystems of one pool, sorted by name. It leaves out those that are missing.
+func (h *Host) Each(ctx context.Context, names []string) (_ []Dataset, err error) {
+	defer h.cfg.Meter.Time(&ctx, "get", &err)()
+	return h.describe(ctx, scope{roots: names, optional: true})
+}
+
 // scope selects the filesystems of a listing: the roots, and with below all under them. optional roots may be missing.
 type scope struct {
 	roots           []string
 	below, optional bool
+	volumes         bool // in place of filesystems
 }
 
 func (h *Host) describe(ctx context.Context, s scope) ([]Dataset, error) {
@@ -214,6 +221,10 @@ func (h *Host) targets(ctx context.Context, s scope) (flags, names []string, err
 	switch err := h.allow(ctx, "get", s.roots...); {
 	case err != nil || !s.below && !h.build.getTypes:
 		return nil, s.roots, err
+	case s.volumes && h.isFuse(): // it has none
+		return nil, nil, nil
+	case s.volumes:
+		return []string{"-t", "volume", "-r"}, s.roots, nil
 	case !s.below:
 		return []string{"-t", "filesystem"}, s.roots, nil
 	case h.build.getTypes:

@@ -6,6 +6,8 @@ import (
 	"path"
 	"strings"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // showReceived makes newly received data visible in a zfs-fuse filesystem that stayed mounted during
@@ -41,7 +43,7 @@ func (h *Host) arrivesAnyway(ctx context.Context, snapshot string, w *inlet, fed
 	default:
 		_ = w.Close()
 	}
-	for end := time.Now().Add(patience); time.Now().Before(end) && pause(ctx, 100*time.Millisecond) == nil; {
+	for end := time.Now().Add(patience); time.Now().Before(end) && loop.Sleep(ctx, 100*time.Millisecond) == nil; {
 		if _, err := h.run(ctx, "get", snapshot, "get", "-H", "-o", "value", "guid", snapshot); !errors.Is(err, ErrNotExist) {
 			return err == nil
 		}

@@ -117,17 +117,22 @@ type Properties map[string]Property
 // AllProperties returns the properties of root, and with below those of all file systems below
 // it, by dataset. It takes one process, two on zfs-fuse.
 func (h *Host) AllProperties(ctx context.Context, root string, below bool) (map[string]Properties, error) {
-	return h.allProperties(ctx, scope{roots: []string{root}, below: below})
+	return h.allProperties(ctx, scope{roots: []string{root}, below: below}, "all")
 }
 
 // PropertiesOf is AllProperties for several roots of one pool, and all below them. It leaves out those that are missing.
 func (h *Host) PropertiesOf(ctx context.Context, roots []string) (map[string]Properties, error) {
-	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true})
+	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true}, "all")
 }
 
-func (h *Host) allProperties(ctx context.Context, s scope) (_ map[string]Properties, err error) {
+// VolumesOf is PropertiesOf for volumes, and for the named properties.
+func (h *Host) VolumesOf(ctx context.Context, roots []string, properties ...string) (map[string]Properties, error) {
+	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true, volumes: true}, strings.Join(properties, ","))
+}
+
+func (h *Host) allProperties(ctx context.Context, s scope, names string) (_ map[string]Properties, err error) {
 	defer h.cfg.Meter.Time(&ctx, "properties", &err)()
-	records, err := h.records(ctx, s, []string{"all"})
+	records, err := h.records(ctx, s, []string{names})
 	if err != nil {
 		return nil, err
 	}

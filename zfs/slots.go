@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // zfs-fuse serves all commands of the machine with eight threads (IOCTLQUEUE_WORKERS in its
@@ -56,9 +58,7 @@ func (s *slots) take(ctx context.Context) (give func(), err error) {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		select {
-		case <-time.After(fuseRetry):
-		case <-ctx.Done():
+		if loop.Sleep(ctx, fuseRetry) != nil {
 			return nil, ctx.Err()
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"tarn/agent/catalog"
 	"tarn/agent/inventory"
 	"tarn/agent/stream"
+	"tarn/internal/loop"
 	"tarn/zfs"
 )
 
@@ -248,12 +249,7 @@ func (c *Cadence) TakeLast(ctx context.Context) error {
 	return c.round(ctx)
 }
 
-func (c *Cadence) poke() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+func (c *Cadence) poke() { loop.Wake(c.wake) }
 
 // Run takes snapshots until ctx ends, which is the only error it returns.
 func (c *Cadence) Run(ctx context.Context) error {

@@ -6,8 +6,8 @@
 package inventory
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"path"
 	"slices"
@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -30,6 +31,7 @@ const (
 
 // Engine is the part of the storage that a Pool reads.
 type Engine interface {
+	Dataset(ctx context.Context, name string) (zfs.Dataset, error)
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 	VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error)
 	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
@@ -44,9 +46,9 @@ type Pool struct {
 	mu    sync.Mutex
 	asked map[string]time.Time // when each dataset outside of Base was last asked for
 
-	datasets, whole shared[*View]
-	versions        shared[Versions]
-	properties      shared[map[string]zfs.Properties]
+	datasets, whole     shared[*View]
+	versions            shared[Versions]
+	properties, volumes shared[map[string]zfs.Properties]
 }
 
 // New returns the inventory of the pool of base. It lists nothing yet.
@@ -98,6 +100,42 @@ func (p *Pool) Versions(ctx context.Context, maxAge time.Duration, names ...stri
 // Properties is like Datasets, for all properties.
 func (p *Pool) Properties(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
 	return p.properties.get(ctx, p, maxAge, names, p.lister.PropertiesOf)
+}
+
+// Volumes is like Datasets, for volumes. Their properties are naming.Exclude and zfs.PropSpared.
+func (p *Pool) Volumes(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
+	return p.volumes.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
+		return p.lister.VolumesOf(ctx, roots, naming.Exclude, zfs.PropSpared)
+	})
+}
+
+// Above returns a fresh listing of the pool's top dataset, which comes first, and of those parents of the named
+// datasets that are not named themselves.
+func (p *Pool) Above(ctx context.Context, names []string) (all []zfs.Dataset, _ error) {
+	wanted := map[string]bool{}
+	for _, name := range names {
+		for _, parent := range Parents(name) {
+			wanted[parent] = true
+		}
+	}
+	for _, name := range names {
+		delete(wanted, name)
+	}
+	for some := range slices.Chunk(append([]string{p.Name()}, slices.Sorted(maps.Keys(wanted))...), maxRoots) {
+		list, err := p.lister.Each(ctx, some)
+		if all = append(all, list...); err != nil || len(all) == 0 || all[0].Name != p.Name() {
+			return nil, cmp.Or(err, zfs.ErrPoolUnavailable)
+		}
+	}
+	return all, nil
+}
+
+// Parents returns the datasets above one, without the pool's top dataset.
+func Parents(dataset string) (names []string) {
+	for name := path.Dir(dataset); strings.Contains(name, "/"); name = path.Dir(name) {
+		names = append(names, name)
+	}
+	return names
 }
 
 // ask adds datasets to all later listings.
@@ -168,50 +206,4 @@ func (s *shared[T]) get(ctx context.Context, p *Pool, maxAge time.Duration, name
 		s.asked, s.begun, s.roots, s.value, s.err = asked, begun, roots, value, err
 	}
 	return value, err
-}
-
-// lister lists several roots at once, with all below them. It leaves out those that are missing.
-type lister interface {
-	DatasetsOf(ctx context.Context, roots []string) ([]zfs.Dataset, error)
-	VersionsOf(ctx context.Context, roots []string) (map[string][]zfs.Version, error)
-	PropertiesOf(ctx context.Context, roots []string) (map[string]zfs.Properties, error)
-}
-
-var _ lister = (*zfs.Host)(nil)
-
-// inTurn is the lister for an engine whose calls start no process.
-type inTurn struct{ Engine }
-
-// DatasetsOf implements lister.
-func (e inTurn) DatasetsOf(ctx context.Context, roots []string) (all []zfs.Dataset, _ error) {
-	for _, root := range roots {
-		list, err := e.Datasets(ctx, root)
-		if err != nil && !errors.Is(err, zfs.ErrNotExist) {
-			return nil, err
-		}
-		all = append(all, list...)
-	}
-	return all, nil
-}
-
-// VersionsOf implements lister.
-func (e inTurn) VersionsOf(ctx context.Context, roots []string) (map[string][]zfs.Version, error) {
-	return merged(roots, func(root string) (map[string][]zfs.Version, error) { return e.VersionsBelow(ctx, root) })
-}
-
-// PropertiesOf implements lister.
-func (e inTurn) PropertiesOf(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
-	return merged(roots, func(root string) (map[string]zfs.Properties, error) { return e.AllProperties(ctx, root, true) })
-}
-
-func merged[T any](roots []string, list func(root string) (map[string]T, error)) (map[string]T, error) {
-	all := map[string]T{}
-	for _, root := range roots {
-		more, err := list(root)
-		if err != nil && !errors.Is(err, zfs.ErrNotExist) {
-			return nil, err
-		}
-		maps.Copy(all, more)
-	}
-	return all, nil
 }

@@ -9,6 +9,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // DeadmanConfig holds the command that starts the dead-man process and the callbacks for its events.
@@ -184,7 +186,7 @@ func (d *Deadman) Run(ctx context.Context) error {
 	var former *session
 	backoff := time.Duration(0)
 	for {
-		if err := pause(ctx, backoff); err != nil {
+		if err := loop.Sleep(ctx, backoff); err != nil {
 			break
 		}
 		s, err := d.start(ctx)
@@ -233,17 +235,6 @@ func (d *Deadman) abandon(s *session) {
 	}
 	_ = s.orders.Close()
 	d.config.Logger.Warn("dead-man is stuck and stays: it has to fence what is armed", "armed", armed)
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }
 
 // start spawns a dead-man, sends it all deadlines, and makes it the current session.

@@ -11,9 +11,10 @@ import (
 	"sync"
 	"time"
 
-	tarnv1 "tarn/proto/tarn/v1"
-
 	"golang.org/x/sync/errgroup"
+
+	"tarn/internal/loop"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // Renewer sends lease requests to the leader. After an error the host must assume that nothing was
@@ -344,9 +345,4 @@ func (k *Keeper) wake(id string) {
 	}
 }
 
-func (k *Keeper) renewSoon() {
-	select {
-	case k.kick <- struct{}{}:
-	default:
-	}
-}
+func (k *Keeper) renewSoon() { loop.Wake(k.kick) }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/loop"
 	"tarn/internal/testenv"
 )
 
@@ -70,7 +71,7 @@ func agentProcess(dir string) int {
 			return 1
 		}
 		for deadman.Arm(ctx, armed) != nil {
-			_ = pause(ctx, time.Millisecond)
+			_ = loop.Sleep(ctx, time.Millisecond)
 		}
 		fmt.Println("armed")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/replicate"
 	"tarn/internal/extraspec"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -154,10 +155,8 @@ func LockPool(ctx context.Context, dir, pool string, waiting func()) (*os.File, 
 		if first {
 			waiting()
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, 100*time.Millisecond) != nil {
 			return nil, ctx.Err()
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/internal/display"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -39,10 +40,8 @@ func (g *Guard) Run(ctx context.Context, read BackupReader, tell Teller) error {
 			g.cfg.Logger.Warn("a backup of the control plane or a notification has failed", "err", err)
 			pause = retryAfter
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pause) != nil {
 			return nil
-		case <-time.After(pause):
 		}
 	}
 }

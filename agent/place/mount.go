@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"tarn/internal/loop"
 	"tarn/zfs"
 )
 
@@ -33,10 +34,8 @@ func (s *Store) await(ctx context.Context, state string, blocker func([]zfs.Moun
 		if time.Now().After(end) {
 			return refusef("it waits until %s is %s", name, state)
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, waitPause) != nil {
 			return ctx.Err()
-		case <-time.After(waitPause):
 		}
 	}
 	return nil

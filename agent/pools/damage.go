@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/internal/display"
+	"tarn/internal/loop"
 	"tarn/zfs"
 )
 
@@ -32,15 +33,11 @@ type Damages struct {
 
 // Run checks the pools periodically until ctx ends.
 func (d *Damages) Run(ctx context.Context) error {
-	ticker := time.Tick(damageEvery)
-	for {
+	d.look(ctx)
+	for range loop.Ticks(ctx, damageEvery) {
 		d.look(ctx)
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
 	}
+	return nil
 }
 
 // look reads the errors of all pools. If a pool does not respond, its previous errors are kept; Watch

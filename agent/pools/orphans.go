@@ -20,6 +20,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/replicate"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -96,14 +97,12 @@ const sweepShare = 20
 // Run sweeps periodically and whenever Wake fires, until ctx ends. It does not sweep before the first
 // assignments have arrived, because every replica would look like an orphan.
 func (o *Orphans) Run(ctx context.Context) error {
-	ticker := time.NewTicker(sweepEvery)
-	defer ticker.Stop()
-	for {
+	for ticker := time.Tick(sweepEvery); ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-o.Wake:
-		case <-ticker.C:
+		case <-ticker:
 		}
 		if o.Replicas.Revision() == 0 {
 			continue
@@ -113,10 +112,8 @@ func (o *Orphans) Run(ctx context.Context) error {
 			o.Log.Warn("datasets could not be looked through", "err", err)
 		}
 		o.Told()
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, sweepShare*time.Since(begun)) != nil {
 			return nil
-		case <-time.After(sweepShare * time.Since(begun)):
 		}
 	}
 }

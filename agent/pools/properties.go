@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/replicate"
+	"tarn/internal/loop"
 	"tarn/zfs"
 )
 
@@ -29,16 +30,12 @@ type Properties struct {
 
 // Run looks at the properties every propertiesEvery until ctx ends.
 func (p *Properties) Run(ctx context.Context) error {
-	for ticker := time.Tick(propertiesEvery); ; {
+	for pause := time.Duration(0); loop.Sleep(ctx, pause) == nil; pause = propertiesEvery {
 		if err := zfs.Ignore(p.look(ctx), zfs.ErrPoolUnavailable); err != nil && ctx.Err() == nil { // Watch reports a pool that is gone
 			p.Log.Warn("changes of properties are not seen, or not undone", "pool", p.Inventory.Name(), "err", err)
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
 	}
+	return nil
 }
 
 func (p *Properties) look(ctx context.Context) error {

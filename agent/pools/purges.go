@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -46,10 +47,7 @@ func (p *Purges) Want(orders []*tarnv1.PurgeOrder) {
 		}
 	}
 	p.mu.Unlock()
-	select {
-	case p.kick <- struct{}{}:
-	default:
-	}
+	loop.Wake(p.kick)
 }
 
 // Reports returns the last outcome of each current order that has been attempted.

@@ -3,17 +3,15 @@ package pools
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
-	"path"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"tarn/agent/inventory"
 	"tarn/agent/retention"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -30,8 +28,6 @@ const (
 	leastReserve = 1 << 30
 	reserveShare = 20
 	quotaShare   = 3
-	// parentsEvery is the interval between searches for quotas above the replicas.
-	parentsEvery = time.Minute
 	// shedPatience is the timeout of one call of Shed.
 	shedPatience = 30 * time.Second
 	// maxShortages limits the shortages in a report.
@@ -48,16 +44,10 @@ type Shedder interface {
 	Shed(ctx context.Context, rank retention.Rank, quota string) int
 }
 
-// Measurer is the part of the storage engine from which Room reads space usage.
-type Measurer interface {
-	Dataset(ctx context.Context, name string) (zfs.Dataset, error)
-}
-
 // Room keeps the snapshots of a pool's replicas from filling the pool or a quota. Either is short of space
 // when its free space is below both its reserve and the space that the snapshots use. The second condition
 // spares the snapshots where the files have taken the space.
 type Room struct {
-	Storage   Measurer
 	Inventory *inventory.Pool
 	Replicas  func() []Shedder
 	// Freeing returns the bytes of destroyed snapshots that the pool has yet to free. If nil, that is
@@ -67,9 +57,6 @@ type Room struct {
 
 	crowded   atomic.Bool
 	shortages atomic.Pointer[[]*tarnv1.SpaceShortage]
-	// parents has the datasets above the replicas, and whether each had a quota at the time searched.
-	parents  map[string]bool
-	searched time.Time
 	// wasShort has the spaces that the last check left short.
 	wasShort map[string]bool
 }
@@ -85,12 +72,7 @@ func (r *Room) Shortages() []*tarnv1.SpaceShortage {
 
 // Run checks the free space, and destroys snapshots when needed, until ctx ends.
 func (r *Room) Run(ctx context.Context) error {
-	for rest := roomEvery; ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(rest):
-		}
+	for rest := roomEvery; loop.Sleep(ctx, rest) == nil; {
 		begun := time.Now()
 		urgent, err := r.makeRoom(ctx)
 		if err != nil && ctx.Err() == nil {
@@ -100,6 +82,7 @@ func (r *Room) Run(ctx context.Context) error {
 			rest = min(max(roomEvery, roomShare*time.Since(begun)), time.Minute)
 		}
 	}
+	return nil
 }
 
 // makeRoom relieves the pool and each quota that is short of space, rank by rank. urgent is true if it has
@@ -169,11 +152,12 @@ func (r *Room) measure(ctx context.Context, replicas []Shedder) (map[string]spac
 	if len(replicas) == 0 {
 		return nil, nil
 	}
-	pool, err := r.measurePool(ctx)
+	above, err := r.Inventory.Above(ctx, datasetsOf(replicas))
 	if err != nil {
 		return nil, err
 	}
-	limited, err := r.limitedParents(ctx, replicas)
+	pool, err := r.measurePool(ctx, above[0])
+	limited := slices.DeleteFunc(slices.Clone(above[1:]), func(d zfs.Dataset) bool { return d.Quota == 0 })
 	tight := pool.free < pool.reserve || slices.ContainsFunc(limited, func(d zfs.Dataset) bool { return d.Quota-d.Used < d.Quota/quotaShare })
 	if err != nil || !tight && !slices.ContainsFunc(replicas, func(x Shedder) bool { _, quota := x.Limits(); return quota }) {
 		return nil, err
@@ -196,7 +180,7 @@ func belowReserve(pool space, list []zfs.Dataset, replicas []Shedder) map[string
 	maps.DeleteFunc(all, func(_ string, s space) bool { return s.free >= s.reserve })
 	for _, x := range replicas {
 		active, _ := x.Limits()
-		names := append(parentsOf(x.Dataset()), x.Dataset())
+		names := append(inventory.Parents(x.Dataset()), x.Dataset())
 		if !slices.ContainsFunc(names, func(name string) bool { return listed[name].Available >= pool.reserve }) { // else it has a reservation
 			names = append(names, "")
 		}
@@ -213,49 +197,13 @@ func belowReserve(pool space, list []zfs.Dataset, replicas []Shedder) map[string
 	return all
 }
 
-// measurePool reads the pool's top dataset, since replicas in place are not below the base.
-func (r *Room) measurePool(ctx context.Context) (s space, err error) {
-	top, err := r.Storage.Dataset(ctx, r.Inventory.Name())
+// measurePool goes by the pool's top dataset, since replicas in place are not below the base.
+func (r *Room) measurePool(ctx context.Context, top zfs.Dataset) (s space, err error) {
 	s.free, s.reserve = top.Available, max(leastReserve, (top.Used+top.Available)/reserveShare)
-	if err != nil || s.free >= s.reserve || r.Freeing == nil {
-		return s, err
+	if s.free >= s.reserve || r.Freeing == nil {
+		return s, nil
 	}
 	freeing, err := r.Freeing(ctx)
 	s.free += freeing
 	return s, err
-}
-
-// limitedParents returns the datasets with a quota above the replicas that are no replicas themselves. A parent
-// without a quota is read only once in parentsEvery.
-func (r *Room) limitedParents(ctx context.Context, replicas []Shedder) (limited []zfs.Dataset, err error) {
-	if time.Since(r.searched) >= parentsEvery {
-		r.parents, r.searched = map[string]bool{}, time.Now()
-	}
-	done := make(map[string]bool, len(replicas))
-	for _, x := range replicas {
-		done[x.Dataset()] = true
-	}
-	for _, x := range replicas {
-		for _, name := range parentsOf(x.Dataset()) {
-			if has, known := r.parents[name]; done[name] || known && !has {
-				continue
-			}
-			d, err := r.Storage.Dataset(ctx, name)
-			if err != nil && !errors.Is(err, zfs.ErrNotExist) {
-				return nil, err
-			}
-			if done[name], r.parents[name] = true, d.Quota > 0; d.Quota > 0 {
-				limited = append(limited, d)
-			}
-		}
-	}
-	return limited, nil
-}
-
-// parentsOf returns the datasets above one. It leaves out the top dataset, whose quota is the pool's size.
-func parentsOf(dataset string) (names []string) {
-	for name := path.Dir(dataset); strings.Contains(name, "/"); name = path.Dir(name) {
-		names = append(names, name)
-	}
-	return names
 }

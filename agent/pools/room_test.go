@@ -52,7 +52,7 @@ func (p *tightPool) Datasets(ctx context.Context, root string) ([]zfs.Dataset, e
 
 // room returns a Room that has checked the pool twice.
 func (p *tightPool) room(t *testing.T) *Room {
-	room := &Room{Storage: p, Inventory: inventory.New(p, "tank/tarn"), Replicas: func() []Shedder { return []Shedder{tightReplica{p}} }}
+	room := &Room{Inventory: inventory.New(p, "tank/tarn"), Replicas: func() []Shedder { return []Shedder{tightReplica{p}} }}
 	for range 2 {
 		if _, err := room.makeRoom(t.Context()); err != nil {
 			t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/internal/loop"
 	"tarn/zfs"
 )
 
@@ -42,15 +43,10 @@ type Watch struct {
 
 // Run calls Look periodically until ctx ends.
 func (p *Watch) Run(ctx context.Context) error {
-	ticker := time.Tick(p.Every)
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, p.Every) {
 		p.Look(ctx)
 	}
+	return nil
 }
 
 // Look reads the pools' status once, prepares those that have appeared, and calls Changed if needed.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/agent/keys"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -107,7 +108,7 @@ func (w *Worker) keySources() (sources []string, err error) {
 		return sources, nil
 	case d.KeyFormat != keyFormat && errors.Is(err, keys.ErrMissing):
 		return nil, fmt.Errorf("the dataset is locked: run `zfs load-key %s` on its host as root. tarn unlocks it by itself if its passphrase is in %s, "+
-			"a file of mode 0600", shellQuote(d.Name), file)
+			"a file of mode 0600", display.ShellWord(d.Name), file)
 	}
 	return nil, fmt.Errorf("the share's encryption key is not on this host: %w", err)
 }

@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -158,14 +159,6 @@ func explainHolds(err error, snapshot string, tags []string) error {
 	}
 	return &zfs.Error{
 		Op: "destroy", Object: snapshot, Class: zfs.ErrHeld, Text: "somebody holds it with the tag " + strings.Join(tags, ", "),
-		Next: fmt.Sprintf("`zfs release %s %s` when it is not needed any more", shellQuote(tags[0]), shellQuote(snapshot)),
+		Next: fmt.Sprintf("`zfs release %s %s` when it is not needed any more", display.ShellWord(tags[0]), display.ShellWord(snapshot)),
 	}
-}
-
-// shellQuote quotes a name for a shell command if it contains a space.
-func shellQuote(name string) string {
-	if strings.Contains(name, " ") {
-		return "'" + name + "'"
-	}
-	return name
 }

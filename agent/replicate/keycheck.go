@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -96,12 +97,12 @@ func (w *Worker) keyReport() *tarnv1.ReplicaError {
 		return &tarnv1.ReplicaError{
 			Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, Retrying: true,
 			Message: fmt.Sprintf("%s: its keylocation %s gives no key that fits. Put the share's present key there, or into %s; `zfs load-key -n %s` tries it",
-				consequence, w.s.f.ds.KeyLocation, file, shellQuote(w.l.dataset())),
+				consequence, w.s.f.ds.KeyLocation, file, display.ShellWord(w.l.dataset())),
 		}
 	}
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, Retrying: true,
 		Message: fmt.Sprintf("%s: the key file does not fit, as after `zfs change-key`. Put the share's present key into %s; `zfs load-key -n -L %s %s` tries it",
-			consequence, file, shellQuote("file://"+file), w.l.dataset()),
+			consequence, file, display.ShellWord("file://"+file), w.l.dataset()),
 	}
 }

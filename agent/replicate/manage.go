@@ -7,6 +7,7 @@ import (
 	"tarn/agent/adoption"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -80,7 +81,7 @@ func (s *state) hasReceivedMarks() bool {
 
 func receivedMarks(l layout) adoption.Obstacle {
 	return adoption.Obstaclef("dataset %s was received from another pool, and may be an old backup: tarn does not touch it. "+
-		"If it has the present data, as after a move to new disks, run on this host as root: tarn setup --reclaim %s", l.dataset(), shellQuote(l.pool))
+		"If it has the present data, as after a move to new disks, run on this host as root: tarn setup --reclaim %s", l.dataset(), display.ShellWord(l.pool))
 }
 
 // releaseRules returns the rules that give a replica's dataset back: unexport and unmount it, remove

@@ -9,6 +9,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -109,7 +110,7 @@ func (w *Worker) yield(ctx context.Context, dataset string) error {
 			return w.yieldTo(ctx, d, dataset)
 		default:
 			e.Text = fmt.Sprintf("somebody made the clone %s of %s", d.Name, d.Origin)
-			e.Next = fmt.Sprintf("`zfs promote %s` if it is to stay, else `zfs destroy %s`", shellQuote(d.Name), shellQuote(d.Name))
+			e.Next = fmt.Sprintf("`zfs promote %s` if it is to stay, else `zfs destroy %s`", display.ShellWord(d.Name), display.ShellWord(d.Name))
 		}
 	}
 	return e

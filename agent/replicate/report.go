@@ -14,6 +14,7 @@ import (
 	"tarn/agent/adoption"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -290,7 +291,7 @@ func (w *Worker) childReport() *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, Retrying: true,
 		Message: fmt.Sprintf("dataset %s was made below the share's: no other replica gets what is in it, and while it is mounted some NFS servers cannot list the share. "+
-			"Take it out with `zfs rename %s %s`, then copy its files into the share, or make it a share of its own with `tarn share manage`", below, shellQuote(below), shellQuote(out)),
+			"Take it out with `zfs rename %s %s`, then copy its files into the share, or make it a share of its own with `tarn share manage`", below, display.ShellWord(below), display.ShellWord(out)),
 	}
 }
 

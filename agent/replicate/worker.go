@@ -16,6 +16,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -302,12 +303,7 @@ func (w *Worker) Reexport() {
 	w.poke()
 }
 
-func (w *Worker) poke() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
+func (w *Worker) poke() { loop.Wake(w.wake) }
 
 // Grant returns the permission of a peer host to pull from this replica, according to the assignment.
 // The error is stream.ErrDenied if the host has no peer replica.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -91,10 +91,7 @@ func (f *Feed) Follow(src *tarnv1.Source, notify func()) *Following {
 	}
 	h.followers[fo.replica][fo] = struct{}{}
 	f.mu.Unlock()
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	loop.Wake(f.wake)
 	return fo
 }
 
@@ -179,22 +176,12 @@ func (f *Feed) follow(ctx context.Context, host string) {
 			failures++
 			req.Boot = 0
 			f.cfg.Logger.Debug("poll heads", "host", host, "err", err)
-			pause(ctx, failures)
+			_ = loop.Backoff(ctx, failures-1)
 			continue
 		}
 		failures = 0
 		f.dispatch(host, a, begun, time.Now())
 		req.Boot, req.Since = a.Boot, a.Generation
-	}
-}
-
-// pause sleeps before a retry. The backoff starts at 100 ms and doubles with each failure up to 5 s;
-// jitter shortens it by up to half.
-func pause(ctx context.Context, failures int) {
-	d := min(100*time.Millisecond<<min(failures-1, 6), 5*time.Second)
-	select {
-	case <-time.After(d/2 + rand.N(d/2+1)):
-	case <-ctx.Done():
 	}
 }
 

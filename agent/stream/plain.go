@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/internal/loop"
 	"tarn/zfs"
 )
 
@@ -97,7 +98,7 @@ func (d *Door) Run(ctx context.Context) error {
 		}
 		if err != nil {
 			d.cfg.Logger.Warn("accept plain stream", "err", err)
-			pause(ctx, 1)
+			_ = loop.Backoff(ctx, 0)
 			continue
 		}
 		// Reject hosts without a ticket at once, so that they cannot use up the maxKnocks slots.

@@ -55,11 +55,7 @@ func (s *accessRules) changeRule(ctx context.Context, b build) (*tarnv1.AccessRu
 
 // GetAccessRule implements tarnv1connect.AccessRuleServiceHandler.
 func (s *accessRules) GetAccessRule(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.AccessRule, error) {
-	v, err := s.read(ctx, req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
-	r, err := gate.From(ctx).AccessRule(v, req.GetId())
+	v, r, err := readOne(ctx, s.core, req, gate.Caller.AccessRule)
 	if err != nil {
 		return nil, err
 	}

@@ -38,6 +38,20 @@ func (c *core) read(ctx context.Context, how tarnv1.Consistency) (*raftfsm.View,
 	return c.State.View(), nil
 }
 
+// getter is a request that reads one record.
+type getter interface {
+	GetId() string
+	GetConsistency() tarnv1.Consistency
+}
+
+// readOne returns the record that a request names, if the caller may see it, and the view that has it.
+func readOne[T any](ctx context.Context, c *core, req getter, find func(gate.Caller, *raftfsm.View, string) (T, error)) (v *raftfsm.View, record T, err error) {
+	if v, err = c.read(ctx, req.GetConsistency()); err == nil {
+		record, err = find(gate.From(ctx), v, req.GetId())
+	}
+	return v, record, err
+}
+
 // build is a function that turns a request into a command, given a view of the state.
 type build func(*raftfsm.View) (*raftv1.Command, error)
 

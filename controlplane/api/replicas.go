@@ -135,16 +135,11 @@ func (s *replicas) respond(who gate.Caller, r *tarnv1.Replica, err error) (*tarn
 
 // GetReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) GetReplica(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Replica, error) {
-	v, err := s.read(ctx, req.GetConsistency())
+	v, r, err := readOne(ctx, s.core, req, gate.Caller.Replica)
 	if err != nil {
 		return nil, err
 	}
-	who := gate.From(ctx)
-	r, err := who.Replica(v, req.GetId())
-	if err != nil {
-		return nil, err
-	}
-	return s.replicaWithObservation(v, who, r), nil
+	return s.replicaWithObservation(v, gate.From(ctx), r), nil
 }
 
 // ListReplicas implements tarnv1connect.ReplicaServiceHandler.
@@ -312,14 +307,9 @@ func (s *replicas) DeleteReplica(ctx context.Context, req *tarnv1.DeleteReplicaR
 
 // ListReplicaExportLocations implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) ListReplicaExportLocations(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.ListExportLocationsResponse, error) {
-	v, err := s.read(ctx, req.GetConsistency())
+	v, r, err := readOne(ctx, s.core, req, gate.Caller.Replica)
 	if err != nil {
 		return nil, err
 	}
-	who := gate.From(ctx)
-	r, err := who.Replica(v, req.GetId())
-	if err != nil {
-		return nil, err
-	}
-	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(who, v.ExpandReplica(r).GetExportLocations())}, nil
+	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(gate.From(ctx), v.ExpandReplica(r).GetExportLocations())}, nil
 }

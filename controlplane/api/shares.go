@@ -190,16 +190,11 @@ func poolsWithSnapshot(v *raftfsm.View, origin *tarnv1.Snapshot) []schedule.Pool
 
 // GetShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) GetShare(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Share, error) {
-	v, err := s.read(ctx, req.GetConsistency())
+	v, share, err := readOne(ctx, s.core, req, gate.Caller.ReadableShare)
 	if err != nil {
 		return nil, err
 	}
-	who := gate.From(ctx)
-	share, err := who.ReadableShare(v, req.GetId())
-	if err != nil {
-		return nil, err
-	}
-	return s.shareDetail(v, who, share), nil
+	return s.shareDetail(v, gate.From(ctx), share), nil
 }
 
 // respond converts the result of a command into the response for the caller.
@@ -384,16 +379,11 @@ func (s *shares) ResetShareStatus(ctx context.Context, req *tarnv1.ResetStatusRe
 
 // ListShareExportLocations implements tarnv1connect.ShareServiceHandler.
 func (s *shares) ListShareExportLocations(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.ListExportLocationsResponse, error) {
-	v, err := s.read(ctx, req.GetConsistency())
+	v, share, err := readOne(ctx, s.core, req, gate.Caller.ReadableShare)
 	if err != nil {
 		return nil, err
 	}
-	who := gate.From(ctx)
-	share, err := who.ReadableShare(v, req.GetId())
-	if err != nil {
-		return nil, err
-	}
-	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(who, v.ExpandShare(share).GetExportLocations())}, nil
+	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(gate.From(ctx), v.ExpandShare(share).GetExportLocations())}, nil
 }
 
 // placeAndPropose chooses a pool for the replica in plan's command and proposes the command. If the

@@ -146,16 +146,11 @@ func (s *shareTypes) DeleteShareType(ctx context.Context, req *tarnv1.GetRequest
 
 // GetShareType implements tarnv1connect.ShareTypeServiceHandler.
 func (s *shareTypes) GetShareType(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.ShareType, error) {
-	v, err := s.read(ctx, req.GetConsistency())
+	_, t, err := readOne(ctx, s.core, req, gate.Caller.ShareType)
 	if err != nil {
 		return nil, err
 	}
-	who := gate.From(ctx)
-	t, err := who.ShareType(v, req.GetId())
-	if err != nil {
-		return nil, err
-	}
-	return redactType(who, t), nil
+	return redactType(gate.From(ctx), t), nil
 }
 
 // ListShareTypes implements tarnv1connect.ShareTypeServiceHandler.

@@ -66,11 +66,7 @@ func (s *snapshots) respond(snap *tarnv1.Snapshot, err error) (*tarnv1.Snapshot,
 
 // GetSnapshot implements tarnv1connect.SnapshotServiceHandler.
 func (s *snapshots) GetSnapshot(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Snapshot, error) {
-	v, err := s.read(ctx, req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
-	snap, err := gate.From(ctx).Snapshot(v, req.GetId())
+	v, snap, err := readOne(ctx, s.core, req, gate.Caller.Snapshot)
 	if err != nil {
 		return nil, err
 	}

@@ -74,11 +74,7 @@ func (s *shares) SetShareSpecs(ctx context.Context, req *tarnv1.SetShareSpecsReq
 
 // ApplyShareTypePreview implements tarnv1connect.ShareTypeServiceHandler.
 func (s *shareTypes) ApplyShareTypePreview(ctx context.Context, req *tarnv1.ApplyShareTypePreviewRequest) (*tarnv1.ApplyShareTypePreviewResponse, error) {
-	v, err := s.read(ctx, req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
-	kind, err := gate.From(ctx).ShareType(v, req.GetId())
+	v, kind, err := readOne(ctx, s.core, req, gate.Caller.ShareType)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/gate"
 	"tarn/internal/inprocess"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -75,10 +76,8 @@ func (s *watcher) WatchEvents(ctx context.Context, req *tarnv1.WatchEventsReques
 			return err
 		}
 		ask.AfterIndex, ask.MaxWait = answer.GetIndex(), durationpb.New(quietTime)
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, eventPause) != nil {
 			return ctx.Err()
-		case <-time.After(eventPause):
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -129,7 +130,7 @@ func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
 		}
 		last, doubtful = err, doubtful || mayHaveRun(err)
 		c.cfg.Logger.DebugContext(ctx, "call is repeated", "procedure", c.req.Spec().Procedure, "err", err)
-		if !sleep(ctx, pause/2+rand.N(pause/2+1)) {
+		if loop.Sleep(ctx, pause/2+rand.N(pause/2+1)) != nil {
 			return nil, err
 		}
 		if pause = min(2*pause, longPause); c.electing() || renewsLease(c.req) {
@@ -307,13 +308,4 @@ func pollWait(msg any) time.Duration {
 		return 5 * time.Minute // a host lists all its snapshots, and another examines the datasets
 	}
 	return 0
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

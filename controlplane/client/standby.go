@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"tarn/internal/loop"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
 
@@ -16,7 +17,7 @@ func (c *Client) KeepConnected(ctx context.Context) {
 		for _, address := range c.Nodes() {
 			c.touch(ctx, address)
 		}
-		if !sleep(ctx, idleTimeout/3+rand.N(idleTimeout/3)) {
+		if loop.Sleep(ctx, idleTimeout/3+rand.N(idleTimeout/3)) != nil {
 			return
 		}
 	}

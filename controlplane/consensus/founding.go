@@ -14,9 +14,10 @@ import (
 	"sync"
 	"time"
 
-	"tarn/internal/durable"
-
 	"github.com/hashicorp/raft"
+
+	"tarn/internal/durable"
+	"tarn/internal/loop"
 )
 
 // Peers calls HandleJoin on another control-plane node, over mTLS. The implementation must not retry;
@@ -149,7 +150,7 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 			return err
 		}
 		// Jitter keeps servers that were started together from asking in step.
-		pause(ctx, n.cfg.Timeouts.Join/2+rand.N(n.cfg.Timeouts.Join))
+		_ = loop.Sleep(ctx, n.cfg.Timeouts.Join/2+rand.N(n.cfg.Timeouts.Join))
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/errgroup"
+
+	"tarn/internal/loop"
 )
 
 // leadPause is the delay before the leader's tasks are restarted after a failure.
@@ -64,7 +66,7 @@ func (n *Node) leadTerm(ctx context.Context, r *raft.Raft) {
 			return
 		}
 		n.cfg.Logger.Warn("leader's work failed, it will be tried again", "term", r.CurrentTerm(), "err", err)
-		pause(ctx, leadPause)
+		_ = loop.Sleep(ctx, leadPause)
 	}
 }
 
@@ -114,13 +116,5 @@ func (n *Node) awaitReady(ctx context.Context, r *raft.Raft) (uint64, error) {
 		case <-n.ended:
 			return 0, ErrNotRunning
 		}
-	}
-}
-
-// pause waits for d or for ctx.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

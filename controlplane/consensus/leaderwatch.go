@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"tarn/internal/loop"
 )
 
 // watchLeader makes a follower start an election as soon as its leader has been silent for the
@@ -16,7 +18,7 @@ import (
 func (n *Node) watchLeader(ctx context.Context, r *raft.Raft) error {
 	timeout := n.cfg.Timeouts.Heartbeat
 	for ctx.Err() == nil {
-		pause(ctx, max(0, time.Until(r.LastContact().Add(timeout)))+timeout/100+rand.N(timeout/10))
+		_ = loop.Sleep(ctx, max(0, time.Until(r.LastContact().Add(timeout)))+timeout/100+rand.N(timeout/10))
 		if leader, _ := r.LeaderWithID(); leader == "" || r.State() != raft.Follower || time.Since(r.LastContact()) < timeout {
 			continue
 		}

@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
+
+	"tarn/internal/loop"
 )
 
 // verifier batches concurrent leadership checks, so that they share one round trip to a majority.
@@ -30,10 +32,7 @@ func (v *verifier) join() *round {
 	defer v.mu.Unlock()
 	if v.next == nil {
 		v.next = &round{done: make(chan struct{})}
-		select {
-		case v.wake <- struct{}{}:
-		default:
-		}
+		loop.Wake(v.wake)
 	}
 	return v.next
 }

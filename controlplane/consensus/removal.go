@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"time"
-
-	"tarn/internal/durable"
 
 	"github.com/hashicorp/raft"
+
+	"tarn/internal/durable"
+	"tarn/internal/loop"
 )
 
 // askAfter is the number of heartbeat timeouts without a leader after which a server asks whether it
@@ -22,14 +22,8 @@ func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 	if err := n.enter(ctx, r); err != nil || ctx.Err() != nil {
 		return err
 	}
-	ticker := time.Tick(n.cfg.Timeouts.Heartbeat)
 	alone := 0
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, n.cfg.Timeouts.Heartbeat) {
 		if _, leader := r.LeaderWithID(); leader == "" {
 			alone++
 		} else {
@@ -46,6 +40,7 @@ func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 			return n.markRemoved()
 		}
 	}
+	return nil
 }
 
 // markRemoved keeps this server from starting again, and returns ErrRemoved.

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/memberlist"
+
+	"tarn/internal/loop"
 )
 
 // State is a member's liveness, as the ring sees it.
@@ -122,10 +124,7 @@ func (t *table) post(e Event) {
 		e.Refused = t.pending[e.Member.Name].Refused
 	}
 	t.pending[e.Member.Name] = e
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	loop.Wake(t.wake)
 }
 
 // NotifyConflict implements memberlist.ConflictDelegate.

@@ -15,6 +15,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
+
+	"tarn/internal/loop"
 )
 
 // ErrNotRunning means that Run has not started listening or has ended.
@@ -182,12 +184,7 @@ func (r *Ring) rejoin(ctx context.Context) error {
 
 // Again asks the ring to rejoin all its peers soon. Call it when they may have begun to accept this
 // host, or this host them.
-func (r *Ring) Again() {
-	select {
-	case r.again <- struct{}{}:
-	default:
-	}
-}
+func (r *Ring) Again() { loop.Wake(r.again) }
 
 // missing returns the peers' addresses at which no live member is known. If all is set, it returns all
 // peers but this host.

@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 const (
@@ -57,7 +59,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 		if wait <= 0 || r.cfg.Material.notYetValid(time.Now()) {
 			wait = r.attempt(ctx)
 		}
-		pause(ctx, wait)
+		_ = loop.Sleep(ctx, wait)
 	}
 	return nil
 }
@@ -146,11 +148,4 @@ func (m *Material) RenewAt() time.Time {
 // notYetValid reports whether the validity of the current certificate begins after now.
 func (m *Material) notYetValid(now time.Time) bool {
 	return now.Before(m.current().cert.Leaf.NotBefore)
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"tarn/internal/loop"
 )
 
 // renewing is a node's directory with an authority that signs for it.
@@ -86,11 +88,11 @@ func TestRenewedAtTwoThirds(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- r.renewer(t).Run(ctx) }()
-		pause(ctx, time.Until(due)-time.Minute)
+		_ = loop.Sleep(ctx, time.Until(due)-time.Minute)
 		if n := r.asked.Load(); n != 0 {
 			t.Errorf("asked %d times too early", n)
 		}
-		pause(ctx, 24*time.Hour)
+		_ = loop.Sleep(ctx, 24*time.Hour)
 		if n, now := r.asked.Load(), r.material.NotAfter(); n != 4 || !now.After(ends) {
 			t.Errorf("after %d calls the certificate ends %v, was %v", n, now, ends)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/controlplane/consensus"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -87,12 +88,7 @@ func (p *Pair) Forget(id string) error {
 // Run polls the other node every second. It returns nil when ctx ends, or ErrRestart when a change to
 // the Raft log is due.
 func (p *Pair) Run(ctx context.Context) error {
-	for ticker := time.Tick(askEvery); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, askEvery) {
 		p.change.Lock()
 		err := p.poll(ctx)
 		p.change.Unlock()
@@ -103,6 +99,7 @@ func (p *Pair) Run(ctx context.Context) error {
 			return ErrRestart
 		}
 	}
+	return nil
 }
 
 // poll queries the other node and acts on its answer. The caller holds p.change.

@@ -12,6 +12,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/observe"
+	"tarn/internal/loop"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -95,11 +96,11 @@ func (l *Loop) Run(ctx context.Context) error {
 		if err != nil {
 			l.last = lastRound{}
 			l.refused(ctx, err)
-			sleep(ctx, l.cfg.Interval)
+			_ = loop.Sleep(ctx, l.cfg.Interval)
 			continue
 		}
 		// A round is slow in a large cluster: spend at most a fifth of the time on planning.
-		sleep(ctx, 4*thought)
+		_ = loop.Sleep(ctx, 4*thought)
 		passed := max(0, begun.Sub(l.swept)).Truncate(l.cfg.Interval)
 		await(ctx, view, heard, l.swept.Add(passed+l.cfg.Interval))
 	}
@@ -138,13 +139,6 @@ func await(ctx context.Context, view *raftfsm.View, heard <-chan struct{}, until
 	case <-view.Changed():
 	case <-heard:
 	case <-time.After(time.Until(until)):
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // Command holds the programs that power a host off and verify that it is off.
@@ -66,16 +68,13 @@ func (c Command) Run(ctx context.Context, host Host) (proof string, err error) {
 	if code, said, err := run(ctx, c.Off, host); err != nil || code != 0 {
 		return "", failure(c.Off[0], code, said, err)
 	}
-	ticker := time.Tick(pollEvery)
 	for {
 		code, said, err := run(ctx, c.Status, host)
 		if err == nil && code == c.OffExit {
 			return fmt.Sprintf("stonith(%s): %s switched it off, %s then exited with %d", host.Name, c.Off[0], c.Status[0], code), nil
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pollEvery) != nil {
 			return "", fmt.Errorf("host %s is not seen to be off within %s: %w", host.Name, c.Timeout, failure(c.Status[0], code, said, err))
-		case <-ticker:
 		}
 	}
 }

@@ -94,20 +94,16 @@ func idOf[T identified](ctx context.Context, ref string, find func(context.Conte
 
 // share returns the share with the given name or id, or else with that dataset or path.
 func (a *app) share(ctx context.Context, ref string) (*tarnv1.Share, error) {
-	s, err := a.shareNamed(ctx, ref)
-	if command.ExitCode(err) == exitNotFound && strings.Contains(ref, "/") {
-		return a.shareAt(ctx, ref)
-	}
-	return s, err
+	return a.shareOrPlace(ctx, ref, false)
 }
 
 func (a *app) shareNamed(ctx context.Context, ref string) (*tarnv1.Share, error) {
 	return a.shareAmong(ctx, ref, false)
 }
 
-// deletedShare returns the soft-deleted share with the given name, or any share with the given id, dataset or path.
-func (a *app) deletedShare(ctx context.Context, ref string) (*tarnv1.Share, error) {
-	s, err := a.shareAmong(ctx, ref, true)
+// shareOrPlace is share. With deleted, a name is that of a soft-deleted share.
+func (a *app) shareOrPlace(ctx context.Context, ref string, deleted bool) (*tarnv1.Share, error) {
+	s, err := a.shareAmong(ctx, ref, deleted)
 	if command.ExitCode(err) == exitNotFound && strings.Contains(ref, "/") {
 		return a.shareAt(ctx, ref)
 	}

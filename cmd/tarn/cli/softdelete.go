@@ -43,7 +43,7 @@ type shareRestore struct {
 }
 
 func (c *shareRestore) Run(ctx context.Context, a *app, api *client.Client) error {
-	shares, err := resolveAll(ctx, c.Shares, a.deletedShare)
+	shares, err := resolveAll(ctx, c.Shares, func(ctx context.Context, ref string) (*tarnv1.Share, error) { return a.shareOrPlace(ctx, ref, true) })
 	if err != nil {
 		return err
 	}

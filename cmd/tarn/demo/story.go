@@ -15,6 +15,7 @@ import (
 	"tarn/cmd/tarn/dev"
 	"tarn/cmd/tarn/filetree"
 	"tarn/controlplane/client"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -196,7 +197,6 @@ func (s *story) show(cmd *exec.Cmd, words ...string) error {
 func (s *story) until(ctx context.Context, goal string, cond func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Paced(patience))
 	defer cancel()
-	tick := time.Tick(100 * time.Millisecond)
 	var last error // error of the last attempt that the timeout did not interrupt
 	for {
 		ok, err := cond(ctx)
@@ -206,10 +206,8 @@ func (s *story) until(ctx context.Context, goal string, cond func(context.Contex
 		if ctx.Err() == nil {
 			last = err
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, 100*time.Millisecond) != nil {
 			return fmt.Errorf("not within %s: %s (%w)", s.cluster.Paced(patience), goal, errors.Join(last, ctx.Err()))
-		case <-tick:
 		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/internal/loop"
 )
 
 const (
@@ -174,12 +176,9 @@ func (c *Cluster) Kill(ctx context.Context, node string) error {
 }
 
 func (c *Cluster) awaitExit(ctx context.Context, node string) error {
-	tick := time.Tick(pollEvery)
 	for c.process(node).state() != "" {
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pollEvery) != nil {
 			return fmt.Errorf("wait for the end of %s: %w", node, ctx.Err())
-		case <-tick:
 		}
 	}
 	return nil

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // daemonPatience is how long a new zfs-fuse daemon may take to answer.
@@ -79,16 +81,13 @@ func (c *Cluster) startStorage(ctx context.Context, agent Node) error {
 func (c *Cluster) awaitDaemon(ctx context.Context, storage Node) error {
 	ctx, cancel := context.WithTimeout(ctx, daemonPatience)
 	defer cancel()
-	tick := time.Tick(pollEvery)
 	for {
 		_, err := c.output(ctx, storage, "zpool", "list", "-H")
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pollEvery) != nil {
 			return fmt.Errorf("%s does not answer: %w; the end of %s:\n%s", storage.Name, err, c.LogFile(storage.Name), c.LogTail(storage.Name, 10))
-		case <-tick:
 		}
 	}
 }
@@ -120,7 +119,6 @@ func (c *Cluster) stopStorage(ctx context.Context, agent Node) error {
 
 // emptyNamespace terminates every process in a daemon's mount namespace except the daemon.
 func (c *Cluster) emptyNamespace(ctx context.Context, daemon int) error {
-	tick := time.Tick(pollEvery)
 	begun := time.Now()
 	for {
 		left, err := namespacePeers(daemon)
@@ -136,10 +134,8 @@ func (c *Cluster) emptyNamespace(ctx context.Context, daemon int) error {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pollEvery) != nil {
 			return ctx.Err()
-		case <-tick:
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -34,7 +35,6 @@ func (c *Cluster) Ready(ctx context.Context) error {
 		return err
 	}
 	defer api.Close()
-	tick := time.Tick(2 * pollEvery)
 	for {
 		missing := c.notReadyReason(ctx, api)
 		if missing == "" {
@@ -43,10 +43,8 @@ func (c *Cluster) Ready(ctx context.Context) error {
 		if err := c.checkNoneDown(); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, 2*pollEvery) != nil {
 			return fmt.Errorf("wait for the cluster: %s: %w", missing, ctx.Err())
-		case <-tick:
 		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // diskSize is the size of a pool's backing file, which is sparse.
@@ -154,7 +156,6 @@ func (c *Cluster) exportPools(ctx context.Context, n Node) error {
 func (c *Cluster) exportPool(ctx context.Context, n Node, d disk) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Paced(exportPatience))
 	defer cancel()
-	tick := time.Tick(pollEvery)
 	for {
 		guid, err := c.poolGUID(ctx, n, d.Pool)
 		if err == nil && guid != d.GUID {
@@ -167,10 +168,8 @@ func (c *Cluster) exportPool(ctx context.Context, n Node, d disk) error {
 		if err == nil {
 			continue // verify that the pool is gone
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, pollEvery) != nil {
 			return err
-		case <-tick:
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"os"
 	"strconv"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // Manager is the service manager that started this process. The zero value stands for no manager. It
@@ -86,13 +88,7 @@ func (m Manager) Watch(ctx context.Context, alive func(context.Context) error, l
 	if err := m.Ready(); err != nil {
 		return err
 	}
-	ticker := time.Tick(every)
-	for {
-		select {
-		case <-ctx.Done():
-			return m.send("STOPPING=1")
-		case <-ticker:
-		}
+	for range loop.Ticks(ctx, every) {
 		err := checkAlive(ctx, alive, every)
 		switch {
 		case ctx.Err() != nil:
@@ -104,16 +100,14 @@ func (m Manager) Watch(ctx context.Context, alive func(context.Context) error, l
 			}
 		}
 	}
+	return m.send("STOPPING=1")
 }
 
 // await polls alive until it succeeds or ctx ends.
 func (m Manager) await(ctx context.Context, alive func(context.Context) error, patience time.Duration) error {
-	ticker := time.Tick(startupInterval)
 	for checkAlive(ctx, alive, patience) != nil {
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, startupInterval) != nil {
 			return nil
-		case <-ticker:
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tarn/controlplane/gossip"
+	"tarn/internal/loop"
 )
 
 const (
@@ -22,18 +23,14 @@ func (n *Node) probe(ctx context.Context) error {
 	if n.ring == nil {
 		return nil
 	}
-	for tick := time.Tick(probeEvery); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick:
-		}
+	for range loop.Ticks(ctx, probeEvery) {
 		var round sync.WaitGroup
 		for _, m := range n.toProbe() {
 			round.Go(func() { n.probeHost(ctx, m) })
 		}
 		round.Wait()
 	}
+	return nil
 }
 
 // toProbe selects up to maxProbes hosts that have reported and are not yet marked unreachable: first

@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gossip"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -127,12 +128,7 @@ func refusedRotation(format string, args ...any) error {
 	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Message: fmt.Sprintf(format, args...)}
 }
 
-func (n *Node) wake() {
-	select {
-	case n.kick <- struct{}{}:
-	default:
-	}
-}
+func (n *Node) wake() { loop.Wake(n.kick) }
 
 // rotate runs for one term. It periodically checks all members, and advances a key rotation when all
 // required members have confirmed its current step.
