@@ -38,10 +38,9 @@ type hostPools struct {
 func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
 	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, rooms: map[string]*pools.Room{}, board: stream.NewBoard()}
 	p.clocks, p.inventories = retention.NewClocks(), map[string]*inventory.Pool{}
-	var names []string
-	for _, pool := range cfg.Pools {
-		names = append(names, pool.Name)
-		if err := p.add(cfg, storage, pool.Name); err != nil {
+	names := cfg.poolNames()
+	for _, pool := range names {
+		if err := p.add(cfg, storage, pool); err != nil {
 			return nil, err
 		}
 	}

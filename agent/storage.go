@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,10 @@ import (
 type hostStorage struct {
 	Storage
 	able atomic.Pointer[zfs.Capabilities] // last known capabilities; nil before the first success
+
+	mu     sync.Mutex
+	status zfs.Memo[[]zfs.PoolStatus]
+	pools  []string
 }
 
 // Capabilities implements pools.Inventory.
@@ -27,6 +32,21 @@ func (s *hostStorage) Capabilities(ctx context.Context) (zfs.Capabilities, error
 		s.able.Store(&able)
 	}
 	return able, err
+}
+
+// Pools implements pools.Inventory. It runs no command while all pools are unchanged.
+func (s *hostStorage) Pools(ctx context.Context) ([]zfs.PoolStatus, error) {
+	host, ok := s.Storage.(*zfs.Host)
+	if !ok {
+		return s.Storage.Pools(ctx)
+	}
+	var sum zfs.Revision // each only rises
+	for _, pool := range s.pools {
+		sum += host.Revision(pool)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.status.Get(sum, nil, func() ([]zfs.PoolStatus, error) { return host.Pools(ctx) })
 }
 
 // streamFlags returns the stream features that the storage can send and receive, or none while its
@@ -71,7 +91,7 @@ func openStorage(cfg Config, counters *metrics.Agent) (*hostStorage, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open storage: %w", err)
 	}
-	return &hostStorage{Storage: engine}, nil
+	return &hostStorage{Storage: engine, pools: cfg.poolNames()}, nil
 }
 
 // result returns the metric label for an outcome: "ok" or "failed".
@@ -85,15 +105,18 @@ func result(err error) string {
 // openZFS creates the ZFS engine without accessing ZFS, so that the agent can start even if ZFS or a
 // pool is unavailable.
 func openZFS(cfg Config, meter zfs.Meter) (Storage, error) {
-	var pools []string
-	for _, p := range cfg.Pools {
-		pools = append(pools, p.Name)
-	}
-	settings := zfs.Config{Pools: pools, UserProperties: inventory.UserProperties(), ReceivePatience: cfg.Stream.ReceiveTimeout, Meter: meter, Logger: cfg.Logger}
+	settings := zfs.Config{Pools: cfg.poolNames(), UserProperties: inventory.UserProperties(), ReceivePatience: cfg.Stream.ReceiveTimeout, Meter: meter, Logger: cfg.Logger}
 	if cfg.Helper.Socket != "" {
 		settings.Launcher = privsep.Client{Socket: cfg.Helper.Socket}
 	}
 	return zfs.New(settings)
+}
+
+func (c Config) poolNames() (names []string) {
+	for _, p := range c.Pools {
+		names = append(names, p.Name)
+	}
+	return names
 }
 
 func openDir(cfg Config, meter zfs.Meter) (Storage, error) {

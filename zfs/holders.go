@@ -199,9 +199,12 @@ func comm(pid int) string {
 	return string(bytes.TrimSpace(b))
 }
 
+// kstatDir has a directory of counters for each pool that the kernel has imported.
+const kstatDir = "/proc/spl/kstat/zfs/"
+
 // poolActive reports whether the kernel module has the pool imported, without running a command. It
 // also returns false if that cannot be determined.
 func poolActive(pool string) bool {
-	_, err := os.Stat("/proc/spl/kstat/zfs/" + pool)
+	_, err := os.Stat(kstatDir + pool)
 	return err == nil
 }

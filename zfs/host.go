@@ -62,6 +62,7 @@ type Host struct {
 	stall time.Duration
 	// sends and receives limit the number of concurrent streams on zfs-fuse. They are nil otherwise.
 	sends, receives *slots
+	revisions       revisions
 	// remounting lets one mountAnew run at a time.
 	remounting sync.Mutex
 

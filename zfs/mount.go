@@ -85,7 +85,7 @@ func (h *Host) checkReleased(ctx context.Context, name string) error {
 	if err != nil { // 0.7 has no such property
 		return nil //nolint:nilerr // and no such check
 	}
-	stat := fmt.Sprintf("/proc/spl/kstat/zfs/%s/objset-0x%x", poolOf(name), id)
+	stat := fmt.Sprintf("%s%s/objset-0x%x", kstatDir, poolOf(name), id)
 	tick := time.Tick(10 * time.Millisecond)
 	for begun := time.Now(); ; {
 		if _, err := os.Stat(stat); err != nil {

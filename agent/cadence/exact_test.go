@@ -15,6 +15,8 @@ import (
 // lateEngine is a storage whose listings show writes only after a sync or a
 // snapshot, as transaction groups do.
 type lateEngine struct {
+	inventory.Engine // for the methods that a cadence does not call
+
 	mu      sync.Mutex
 	pending int64
 	shown   int64

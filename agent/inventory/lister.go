@@ -10,6 +10,7 @@ import (
 
 // lister lists several roots at once, with all below them. It leaves out those that are missing.
 type lister interface {
+	Revision(pool string) zfs.Revision
 	// Each lists only the named datasets.
 	Each(ctx context.Context, names []string) ([]zfs.Dataset, error)
 	DatasetsOf(ctx context.Context, roots []string) ([]zfs.Dataset, error)
@@ -22,6 +23,9 @@ var _ lister = (*zfs.Host)(nil)
 
 // inTurn is the lister for an engine whose calls start no process, and which has no volumes.
 type inTurn struct{ Engine }
+
+// Revision implements lister.
+func (inTurn) Revision(string) zfs.Revision { return 0 }
 
 // Each implements lister.
 func (e inTurn) Each(ctx context.Context, names []string) ([]zfs.Dataset, error) {

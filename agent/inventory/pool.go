@@ -1,8 +1,9 @@
 // Package inventory answers the question which datasets a pool has, and whose they are.
 //
 // A Pool lists the agent's base and the datasets in place with one command for each kind of listing, and shares the
-// result among all readers. Each result is dated and must not be modified. It may be outdated as soon as it is
-// returned, so receives and destructive steps check their dataset again by themselves.
+// result among all readers. It runs no command while the kernel's counters show that the pool is unchanged. Each result
+// is dated and must not be modified. It may be outdated as soon as it is returned, so receives and destructive
+// steps check their dataset again by themselves.
 package inventory
 
 import (
@@ -47,8 +48,11 @@ type Pool struct {
 	asked map[string]time.Time // when each dataset outside of Base was last asked for
 
 	datasets, whole     shared[*View]
-	versions            shared[Versions]
+	versions            shared[map[string][]zfs.Version]
 	properties, volumes shared[map[string]zfs.Properties]
+
+	aboveMu sync.Mutex
+	above   zfs.Memo[[]zfs.Dataset]
 }
 
 // New returns the inventory of the pool of base. It lists nothing yet.
@@ -57,7 +61,7 @@ func New(e Engine, base string) *Pool {
 	if !together {
 		l = inTurn{e}
 	}
-	return &Pool{Base: base, lister: l, asked: map[string]time.Time{}}
+	return &Pool{Base: base, lister: l, asked: map[string]time.Time{}, whole: shared[*View]{always: true}}
 }
 
 // Name returns the pool's name.
@@ -65,12 +69,12 @@ func (p *Pool) Name() string { return strings.SplitN(p.Base, "/", 2)[0] }
 
 // Datasets returns a view that is at most maxAge old. It covers the base and the named datasets, with all below them.
 func (p *Pool) Datasets(ctx context.Context, maxAge time.Duration, names ...string) (*View, error) {
-	return p.datasets.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (*View, error) { return p.Only(ctx, roots...) })
+	return undated(p.datasets.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (*View, error) { return p.Only(ctx, roots...) }))
 }
 
 // Whole returns a fresh view of all datasets of the pool. Calls that wait together share it.
 func (p *Pool) Whole(ctx context.Context) (*View, error) {
-	return p.whole.get(ctx, p, Fresh, nil, func(ctx context.Context, _ []string) (*View, error) { return p.Only(ctx, p.Name()) })
+	return undated(p.whole.get(ctx, p, Fresh, nil, func(ctx context.Context, _ []string) (*View, error) { return p.Only(ctx, p.Name()) }))
 }
 
 // Only returns a fresh view of a few datasets, and of all below them. It is not shared.
@@ -90,28 +94,25 @@ type Versions struct {
 
 // Versions is like Datasets, for snapshots and bookmarks.
 func (p *Pool) Versions(ctx context.Context, maxAge time.Duration, names ...string) (Versions, error) {
-	return p.versions.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (v Versions, err error) {
-		v.Asked = catalog.Now()
-		v.Of, err = p.lister.VersionsOf(ctx, roots)
-		return v, err
-	})
+	d, err := p.versions.get(ctx, p, maxAge, names, p.lister.VersionsOf)
+	return Versions{d.asked, d.value}, err
 }
 
 // Properties is like Datasets, for all properties.
 func (p *Pool) Properties(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
-	return p.properties.get(ctx, p, maxAge, names, p.lister.PropertiesOf)
+	return undated(p.properties.get(ctx, p, maxAge, names, p.lister.PropertiesOf))
 }
 
 // Volumes is like Datasets, for volumes. Their properties are naming.Exclude and zfs.PropSpared.
 func (p *Pool) Volumes(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
-	return p.volumes.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
+	return undated(p.volumes.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
 		return p.lister.VolumesOf(ctx, roots, naming.Exclude, zfs.PropSpared)
-	})
+	}))
 }
 
 // Above returns a fresh listing of the pool's top dataset, which comes first, and of those parents of the named
 // datasets that are not named themselves.
-func (p *Pool) Above(ctx context.Context, names []string) (all []zfs.Dataset, _ error) {
+func (p *Pool) Above(ctx context.Context, names []string) ([]zfs.Dataset, error) {
 	wanted := map[string]bool{}
 	for _, name := range names {
 		for _, parent := range Parents(name) {
@@ -121,7 +122,15 @@ func (p *Pool) Above(ctx context.Context, names []string) (all []zfs.Dataset, _ 
 	for _, name := range names {
 		delete(wanted, name)
 	}
-	for some := range slices.Chunk(append([]string{p.Name()}, slices.Sorted(maps.Keys(wanted))...), maxRoots) {
+	sorted := append([]string{p.Name()}, slices.Sorted(maps.Keys(wanted))...)
+	p.aboveMu.Lock()
+	defer p.aboveMu.Unlock()
+	return p.above.Get(p.lister.Revision(p.Name()), sorted, func() ([]zfs.Dataset, error) { return p.topAnd(ctx, sorted) })
+}
+
+// topAnd lists the named datasets, of which the first is the pool's top dataset.
+func (p *Pool) topAnd(ctx context.Context, names []string) (all []zfs.Dataset, _ error) {
+	for some := range slices.Chunk(names, maxRoots) {
 		list, err := p.lister.Each(ctx, some)
 		if all = append(all, list...); err != nil || len(all) == 0 || all[0].Name != p.Name() {
 			return nil, cmp.Or(err, zfs.ErrPoolUnavailable)
@@ -174,36 +183,4 @@ func covers(roots []string, name string) (found bool) {
 		_, found = slices.BinarySearch(roots, name)
 	}
 	return found
-}
-
-// shared is the last listing of one kind.
-type shared[T any] struct {
-	mu    sync.Mutex
-	asked catalog.Moment
-	begun time.Time
-	roots []string
-	value T
-	err   error
-}
-
-// get returns the last listing if it is recent enough and covers the names, and otherwise a new one. Errors are shared,
-// too, because each attempt on hung storage takes long.
-func (s *shared[T]) get(ctx context.Context, p *Pool, maxAge time.Duration, names []string, list func(context.Context, []string) (T, error)) (none T, _ error) {
-	p.ask(names)
-	called, since := catalog.Now(), time.Now().Add(-maxAge)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	covered := !slices.ContainsFunc(names, func(name string) bool { return !covers(s.roots, name) })
-	if covered && (s.asked > called || maxAge != Fresh && !s.begun.Before(since)) {
-		return s.value, s.err
-	}
-	if ctx.Err() != nil { // it was cancelled while it waited, as when many replicas are removed
-		return none, ctx.Err()
-	}
-	asked, begun, roots := catalog.Now(), time.Now(), p.roots()
-	value, err := list(ctx, roots)
-	if err == nil || ctx.Err() == nil { // the others do not share this caller's cancellation
-		s.asked, s.begun, s.roots, s.value, s.err = asked, begun, roots, value, err
-	}
-	return value, err
 }

@@ -194,7 +194,7 @@ func TestIdlePoolsAreNotWritten(t *testing.T) {
 	r.settle()
 	count.reset()
 	source, target := r.txgsOf(func() { <-time.After(2 * maintainEvery) })
-	if ran := count.reset(); source+target > 0 || ran["zpool sync"] == 0 || ran["list"] == 0 {
+	if ran := count.reset(); source+target > 0 || ran["zpool sync"] == 0 || ran["list"]+ran["get"] > 8 {
 		t.Errorf("%v transaction groups on the source and %v on the target, by the commands %v", source, target, ran)
 	}
 }

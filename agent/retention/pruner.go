@@ -33,6 +33,8 @@ const (
 	busyFor = 30 * time.Second
 	// spareFor is how long Spare protects a snapshot that a user is about to revert to.
 	spareFor = 5 * time.Minute
+	// holdsAge is how long the holds of a snapshot count as unchanged while their number is.
+	holdsAge = time.Hour
 	// clonesAge is the maximum age of the view from which clones are read.
 	clonesAge = 30 * time.Second
 )
@@ -154,7 +156,7 @@ func New(cfg Config) *Pruner {
 // the pool. The outcome is complete only if idle is true.
 func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen *inventory.View) (o Outcome, idle bool, err error) {
 	now := time.Now()
-	if now.Sub(p.listed) > refusedFor {
+	if now.Sub(p.listed) > holdsAge {
 		// Expire the cache: a snapshot may have different holds although their number is unchanged.
 		p.holds, p.listed = nil, now
 	}
