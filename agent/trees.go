@@ -221,7 +221,7 @@ func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey
 		survey, unseen = tree.Survey(in)
 	}
 	if len(survey.GetFound()) > 0 {
-		in.Properties, err = pool.Properties(ctx, inventory.Fresh, in.Root)
+		in.Properties, err = pool.Exports(ctx, in.Root)
 		survey, unseen = tree.Survey(in)
 	}
 	return survey, unseen, err

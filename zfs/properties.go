@@ -1,6 +1,7 @@
 package zfs
 
 import (
+	"cmp"
 	"context"
 	"regexp"
 	"slices"
@@ -121,8 +122,9 @@ func (h *Host) AllProperties(ctx context.Context, root string, below bool) (map[
 }
 
 // PropertiesOf is AllProperties for several roots of one pool, and all below them. It leaves out those that are missing.
-func (h *Host) PropertiesOf(ctx context.Context, roots []string) (map[string]Properties, error) {
-	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true}, "all")
+// If properties are named, it lists only those.
+func (h *Host) PropertiesOf(ctx context.Context, roots []string, properties ...string) (map[string]Properties, error) {
+	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true}, cmp.Or(strings.Join(properties, ","), "all"))
 }
 
 // VolumesOf is PropertiesOf for volumes, and for the named properties.

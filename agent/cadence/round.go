@@ -15,8 +15,9 @@ import (
 	"tarn/zfs"
 )
 
-// listShare says when separate listings are cheaper than one of the pool: for up to 1/listShare of the replicas.
-const listShare = 20
+// Separate listings are cheaper than one of the pool for up to 1/listShare of the replicas. For snapshots they are
+// also cheaper for less than fewEntries, because the pool may have many copies with long histories.
+const listShare, fewEntries = 20, 8
 
 // tick runs one round: it inspects the datasets that are due, snapshots the changed ones in one call,
 // and publishes the heads.
@@ -81,10 +82,12 @@ func (c *Cadence) resyncing(due []*entry) bool {
 
 // datasets returns a fresh view with the datasets of the entries.
 func (c *Cadence) datasets(ctx context.Context, entries []*entry) (there *inventory.View, err error) {
-	if c.cheaperSingly(entries) {
-		there, err = c.cfg.Inventory.Only(ctx, namesOf(entries)...)
-	} else {
+	singly := c.cheaperSingly(entries)
+	if !singly {
 		there, err = c.cfg.Inventory.Datasets(ctx, inventory.Fresh, namesOf(entries)...)
+	}
+	if singly || err != nil && !errors.Is(err, zfs.ErrHung) { // another dataset may be the cause
+		there, err = c.cfg.Inventory.Only(ctx, namesOf(entries)...)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list datasets: %w", err)
@@ -167,7 +170,7 @@ func (c *Cadence) present(entries []*entry, there *inventory.View) (found []*ent
 
 // list lists the versions of the entries, and updates their catalogs and heads.
 func (c *Cadence) list(ctx context.Context, entries []*entry) error {
-	if asked := catalog.Now(); len(entries) == 1 || c.cheaperSingly(entries) {
+	if asked := catalog.Now(); len(entries) < fewEntries || c.cheaperSingly(entries) {
 		for _, e := range entries {
 			v, err := c.cfg.Engine.Versions(ctx, e.Dataset)
 			if err != nil && !errors.Is(err, zfs.ErrNotExist) {

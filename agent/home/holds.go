@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
@@ -44,7 +43,7 @@ func HoldTags(ctx context.Context, e Engine, v zfs.Version, replica string, peer
 		return nil, nil, fmt.Errorf("list holds: %w", err)
 	}
 	for _, h := range holds {
-		if strings.HasPrefix(h.Tag, "tarn.") || h.Tag == naming.HoldDivergent {
+		if naming.HoldOwner(h.Tag) != "" || h.Tag == naming.HoldDivergent {
 			own = append(own, h.Tag)
 		} else {
 			foreign = append(foreign, h.Tag)

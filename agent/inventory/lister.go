@@ -15,7 +15,7 @@ type lister interface {
 	Each(ctx context.Context, names []string) ([]zfs.Dataset, error)
 	DatasetsOf(ctx context.Context, roots []string) ([]zfs.Dataset, error)
 	VersionsOf(ctx context.Context, roots []string) (map[string][]zfs.Version, error)
-	PropertiesOf(ctx context.Context, roots []string) (map[string]zfs.Properties, error)
+	PropertiesOf(ctx context.Context, roots []string, properties ...string) (map[string]zfs.Properties, error)
 	VolumesOf(ctx context.Context, roots []string, properties ...string) (map[string]zfs.Properties, error)
 }
 
@@ -44,7 +44,7 @@ func (e inTurn) VersionsOf(ctx context.Context, roots []string) (map[string][]zf
 }
 
 // PropertiesOf implements lister.
-func (e inTurn) PropertiesOf(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
+func (e inTurn) PropertiesOf(ctx context.Context, roots []string, _ ...string) (map[string]zfs.Properties, error) {
 	return merged(each(roots, func(root string) (map[string]zfs.Properties, error) { return e.AllProperties(ctx, root, true) }))
 }
 

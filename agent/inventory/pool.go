@@ -61,7 +61,11 @@ func New(e Engine, base string) *Pool {
 	if !together {
 		l = inTurn{e}
 	}
-	return &Pool{Base: base, lister: l, asked: map[string]time.Time{}, whole: shared[*View]{always: true}}
+	p := &Pool{Base: base, lister: l, asked: map[string]time.Time{}, whole: shared[*View]{always: true}}
+	for _, turn := range []*chan struct{}{&p.datasets.turn, &p.whole.turn, &p.versions.turn, &p.properties.turn, &p.volumes.turn} {
+		*turn = make(chan struct{}, 1)
+	}
+	return p
 }
 
 // Name returns the pool's name.
@@ -100,7 +104,14 @@ func (p *Pool) Versions(ctx context.Context, maxAge time.Duration, names ...stri
 
 // Properties is like Datasets, for all properties.
 func (p *Pool) Properties(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
-	return undated(p.properties.get(ctx, p, maxAge, names, p.lister.PropertiesOf))
+	return undated(p.properties.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
+		return p.lister.PropertiesOf(ctx, roots)
+	}))
+}
+
+// Exports returns a fresh listing of sharenfs and sharesmb for one tree. It is not shared.
+func (p *Pool) Exports(ctx context.Context, root string) (map[string]zfs.Properties, error) {
+	return p.lister.PropertiesOf(ctx, []string{root}, zfs.PropShareNFS, zfs.PropShareSMB)
 }
 
 // Volumes is like Datasets, for volumes. Their properties are naming.Exclude and zfs.PropSpared.

@@ -3,7 +3,6 @@ package inventory
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"tarn/agent/catalog"
@@ -15,7 +14,7 @@ type shared[T any] struct {
 	// always makes each listing run its command, also on a pool that seems unchanged.
 	always bool
 
-	mu    sync.Mutex
+	turn  chan struct{} // has a value while the other fields are in use
 	memo  zfs.Memo[T]
 	last  dated[T]
 	begun time.Time
@@ -34,8 +33,12 @@ type dated[T any] struct {
 func (s *shared[T]) get(ctx context.Context, p *Pool, maxAge time.Duration, names []string, list func(context.Context, []string) (T, error)) (none dated[T], _ error) {
 	p.ask(names)
 	called, since := catalog.Now(), time.Now().Add(-maxAge)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done(): // another reader's command may hang
+		return none, ctx.Err()
+	}
 	covered := !slices.ContainsFunc(names, func(name string) bool { return !covers(s.roots, name) })
 	if covered && (s.last.asked > called || maxAge != Fresh && !s.begun.Before(since)) {
 		return s.last, s.err

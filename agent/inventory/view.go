@@ -65,6 +65,12 @@ func (v *View) Replica(id, name string) *zfs.Dataset {
 	return nil
 }
 
+// IsForeign reports whether a dataset without a replica's marks has a name outside of the base.
+func (v *View) IsForeign(name string) bool {
+	d := v.Named(name)
+	return d != nil && !strings.HasPrefix(name, v.base+"/") && PlacedBy(*d, v.base) == ""
+}
+
 // Below returns the datasets below one.
 func (v *View) Below(name string) []zfs.Dataset { return v.between(name+"/", name+"0") } // 0 follows the slash
 

@@ -166,6 +166,7 @@ func (r *Room) measure(ctx context.Context, replicas []Shedder) (map[string]spac
 	if err != nil {
 		return nil, err
 	}
+	replicas = slices.DeleteFunc(slices.Clone(replicas), func(x Shedder) bool { return seen.IsForeign(x.Dataset()) })
 	return belowReserve(pool, append(limited, seen.All...), replicas), nil
 }
 

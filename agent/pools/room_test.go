@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tarn/agent/inventory"
+	"tarn/agent/naming"
 	"tarn/agent/retention"
 	"tarn/zfs"
 )
@@ -41,6 +42,10 @@ func (p *tightPool) Dataset(_ context.Context, name string) (zfs.Dataset, error)
 	}
 	if name == ann {
 		d.SnapshotsUsed = int64(len(p.snapshots)) * 100 * mib
+		d.User = map[string]zfs.Property{}
+		for name, value := range map[string]string{naming.MarkPlace: "tarn", naming.MarkRole: inventory.RolePrimary, naming.MarkReplica: "r"} {
+			d.User[name] = zfs.Property{Value: value, Source: zfs.SourceLocal}
+		}
 	}
 	return d, nil
 }

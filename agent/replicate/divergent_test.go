@@ -142,9 +142,9 @@ func TestPurgeObeysItsOrderOnly(t *testing.T) {
 	refuses("another share's", o, divergent.ErrNotACopy)
 
 	last := a.snapshots(aside.GetDataset())[snaps-1].FullName()
-	check(t, a.fs.Hold(t.Context(), "lawyers", last))
+	check(t, a.fs.Hold(t.Context(), "tarn.lawyers", last))
 	refuses("held by somebody else", orderFor(aside), zfs.ErrHeld)
-	check(t, a.fs.Release(t.Context(), "lawyers", last))
+	check(t, a.fs.Release(t.Context(), "tarn.lawyers", last))
 	check(t, a.fs.Clone(t.Context(), last, testRoot+"/look", nil))
 	refuses("cloned by somebody", orderFor(aside), zfs.ErrHasClones)
 	check(t, a.fs.Destroy(t.Context(), testRoot+"/look"))

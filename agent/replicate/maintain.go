@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -108,8 +109,9 @@ func (w *Worker) runRetention(ctx context.Context, pile bool) error {
 		return fmt.Errorf("list datasets: %w", err)
 	}
 	d := seen.Replica(w.l.replica, w.l.dataset())
-	if d == nil {
-		w.Look() // the dataset was destroyed or renamed outside tarn, or is newer than the view
+	known := func(v zfs.Version) bool { _, found := w.s.f.versions.Find(v.GUID); return found }
+	if d == nil || w.s.head().GUID != 0 && !slices.ContainsFunc(versions.Of[d.Name], known) {
+		w.Look() // the dataset was destroyed or renamed outside tarn, or is newer than one of the listings
 		return nil
 	}
 	w.s.below = seen.Child(d.Name)

@@ -123,7 +123,8 @@ func (c *checker) adoption(prefix string, m *tarnv1.ManageShareRequest) {
 	if w := m.GetWantedCopy(); w != nil {
 		c.optionalRoot("copy", w.GetCopy(), true)
 		c.replication(&tarnv1.ReplicateDatasetRequest{
-			Dataset: m.GetDataset(), Recursive: m.GetTree() != nil, ToHost: w.GetToHost(), Allow: w.GetAllow(), Into: w.GetInto(), KeepCopy: w.GetKeepCopy(),
+			Dataset: m.GetDataset(), Recursive: m.GetTree() != nil, ToHost: w.GetToHost(), Allow: w.GetAllow(), Into: w.GetInto(),
+			Keep: w.GetKeep(), KeepCopy: w.GetKeepCopy(),
 		})
 	}
 }

@@ -139,7 +139,7 @@ func TestRenewalMindsTheClock(t *testing.T) {
 			t.Errorf("signer behind: %v, ends %v", err, r.material.NotAfter())
 		}
 		r.ahead = time.Hour
-		pause(t.Context(), time.Until(before)-time.Hour)
+		_ = loop.Sleep(t.Context(), time.Until(before)-time.Hour)
 		if err := r.renewer(t).renew(t.Context()); err != nil || !r.material.notYetValid(time.Now()) {
 			t.Errorf("a last resort: %v", err)
 		}

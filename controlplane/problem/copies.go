@@ -81,6 +81,9 @@ func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarn
 		host, _, _ := strings.Cut(owner.GetHost(), "@")
 		f.command = fmt.Sprintf("tarn replicate %s --from %s --to %s", display.ShellWord(cmp.Or(owner.GetContainer(), owner.GetDataset(), owner.GetManagedFrom())),
 			display.ShellWord(host), display.ShellWord(s.GetWantedCopy().GetToHost()))
+		if s.GetTree() != nil {
+			f.command += " -r"
+		}
 		t.addProblem(f, "%s has no copy: `tarn replicate` has not finished. Run `%s` to go on.", t.shareText(s), f.command)
 	case len(copies) == 0:
 		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))

@@ -140,7 +140,7 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 		return nil, refused("%s on %s is the share %s, without the datasets below it", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("unmanage its copies and then the share, and repeat the command: nothing is sent again")
 	}
-	if r.resume(s.GetWantedCopy()); err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
+	if r.resume(s); err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
 		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
 	}
@@ -148,13 +148,17 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 }
 
 // resume fills the request's gaps from that of an interrupted call for the same target.
-func (r *replication) resume(w *tarnv1.WantedCopy) {
+func (r *replication) resume(s *tarnv1.Share) {
+	w, policy := s.GetWantedCopy(), s.GetExtraSpecs()[extraspec.KeepKey]
 	host, pool := cutPool(w.GetToHost())
 	if host != r.to.GetName() || r.pool != "" && r.pool != pool {
 		return
 	}
 	if cmp.Or(r.req.GetCopy(), w.GetCopy()) == w.GetCopy() && slices.Contains([]string{"", w.GetInto(), w.GetCopy()}, r.req.GetInto()) {
-		r.pool, r.req.Copy, r.req.Into, r.req.PruneEarlier = pool, w.GetCopy(), w.GetInto(), w.GetPruneEarlier()
+		r.pool, r.req.Copy, r.req.Into = pool, w.GetCopy(), w.GetInto()
+		// The plan has counted the snapshots that its policies remove. No one has seen the number for others.
+		asPlanned := cmp.Or(r.req.GetKeepCopy(), w.GetKeepCopy()) == w.GetKeepCopy() && policy == w.GetKeep() && cmp.Or(r.req.GetKeep(), policy) == policy
+		r.req.PruneEarlier = w.GetPruneEarlier() && asPlanned
 	}
 	if len(r.req.GetAllow()) == 0 {
 		r.req.Allow = w.GetAllow()
@@ -182,7 +186,7 @@ func (r *replication) adopt(ctx context.Context, plan *tarnv1.ReplicatePlan) (*t
 	req.PruneEarlier = plan.GetPreview().GetFinding().ExpiringSnapshots != nil
 	req.WantedCopy = &tarnv1.WantedCopy{
 		ToHost: r.target(), Allow: r.req.GetAllow(), Copy: r.req.GetCopy(), Into: r.req.GetInto(),
-		KeepCopy: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(), PruneEarlier: r.req.GetPruneEarlier(),
+		Keep: plan.GetKeep(), KeepCopy: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(), PruneEarlier: r.req.GetPruneEarlier(),
 	}
 	share, err := r.api.Shares.ManageShare(ctx, req)
 	if violates(err, "") { // an older node takes the policy only after the adoption

@@ -2537,13 +2537,15 @@ func (x *Share) GetWantedCopy() *WantedCopy {
 type WantedCopy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// HOST#POOL.
-	ToHost        string   `protobuf:"bytes,1,opt,name=to_host,json=toHost,proto3" json:"to_host,omitempty"`
-	Allow         []string `protobuf:"bytes,2,rep,name=allow,proto3" json:"allow,omitempty"`
-	Copy          string   `protobuf:"bytes,3,opt,name=copy,proto3" json:"copy,omitempty"`
-	Into          string   `protobuf:"bytes,4,opt,name=into,proto3" json:"into,omitempty"`
-	KeepCopy      string   `protobuf:"bytes,5,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
-	NoHistory     bool     `protobuf:"varint,6,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
-	PruneEarlier  bool     `protobuf:"varint,7,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
+	ToHost       string   `protobuf:"bytes,1,opt,name=to_host,json=toHost,proto3" json:"to_host,omitempty"`
+	Allow        []string `protobuf:"bytes,2,rep,name=allow,proto3" json:"allow,omitempty"`
+	Copy         string   `protobuf:"bytes,3,opt,name=copy,proto3" json:"copy,omitempty"`
+	Into         string   `protobuf:"bytes,4,opt,name=into,proto3" json:"into,omitempty"`
+	KeepCopy     string   `protobuf:"bytes,5,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
+	NoHistory    bool     `protobuf:"varint,6,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
+	PruneEarlier bool     `protobuf:"varint,7,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
+	// The share's policy in the plan. prune_earlier holds only for the two policies here.
+	Keep          string `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2625,6 +2627,13 @@ func (x *WantedCopy) GetPruneEarlier() bool {
 		return x.PruneEarlier
 	}
 	return false
+}
+
+func (x *WantedCopy) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
 }
 
 // Mirror is the membership of a writable share, whose replicas mirror each write synchronously. A
@@ -10537,7 +10546,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc4\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x01\n" +
 	"\n" +
 	"WantedCopy\x12\x17\n" +
 	"\ato_host\x18\x01 \x01(\tR\x06toHost\x12\x14\n" +
@@ -10547,7 +10556,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tkeep_copy\x18\x05 \x01(\tR\bkeepCopy\x12\x1d\n" +
 	"\n" +
 	"no_history\x18\x06 \x01(\bR\tnoHistory\x12#\n" +
-	"\rprune_earlier\x18\a \x01(\bR\fpruneEarlier\"\xad\x01\n" +
+	"\rprune_earlier\x18\a \x01(\bR\fpruneEarlier\x12\x12\n" +
+	"\x04keep\x18\b \x01(\tR\x04keep\"\xad\x01\n" +
 	"\x06Mirror\x12)\n" +
 	"\x05slots\x18\x01 \x03(\v2\x13.tarn.v1.MirrorSlotR\x05slots\x12\x16\n" +
 	"\x06quorum\x18\x02 \x01(\rR\x06quorum\x12\x1a\n" +
