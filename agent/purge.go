@@ -7,8 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/divergent"
 	"tarn/agent/pools"
-	"tarn/agent/replicate"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -27,7 +28,7 @@ func (p *purger) purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 	if _, here := p.cfg.pool(pool); !here {
 		return fmt.Errorf("purge %s: this host has no pool %q", o.GetDataset(), pool)
 	}
-	if err := replicate.NewCopies(p.storage, p.cfg.root(pool)).Purge(ctx, o); err != nil {
+	if err := divergent.New(p.storage, p.cfg.root(pool)).Purge(ctx, o); err != nil {
 		return err
 	}
 	p.awaitUnlisted(ctx, o)
@@ -51,6 +52,6 @@ func (p *purger) awaitUnlisted(ctx context.Context, o *tarnv1.PurgeOrder) {
 	ctx, cancel := context.WithTimeout(ctx, unlistFor)
 	defer cancel()
 	listed := func(c *tarnv1.DivergentCopy) bool { return c.GetGuid() == o.GetGuid() }
-	for slices.ContainsFunc(w.Report().GetDivergentCopies(), listed) && wait(ctx, coalesce/2) == nil {
+	for slices.ContainsFunc(w.Report().GetDivergentCopies(), listed) && loop.Sleep(ctx, coalesce/2) == nil {
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
@@ -72,10 +73,8 @@ func (n *Node) recordLags(ctx context.Context) error {
 		now := time.Now()
 		api.RecordLags(n.fsm.View(), n.soft, now)
 		pause := min(max(time.Second, 50*time.Since(now)), 4*time.Second)
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, time.Until(now.Add(pause))) != nil {
 			return nil
-		case <-time.After(time.Until(now.Add(pause))):
 		}
 	}
 }
@@ -199,7 +198,7 @@ func (n *Node) sampleHost(f *metrics.Fleet, v *raftfsm.View, h *tarnv1.Host) {
 		if m, ok := n.soft.Pool(h.GetId(), p.GetName()); ok {
 			total, free, health = m.GetTotalCapacityGib(), m.GetFreeCapacityGib(), m.GetHealth()
 		}
-		if api.PoolAway(v, h, p.GetName(), health) {
+		if problem.PoolAway(v, h, p.GetName(), health) {
 			continue
 		}
 		f.Pools = append(f.Pools, metrics.PoolSample{
@@ -246,7 +245,7 @@ func sampleReplica(s *tarnv1.Share, r *tarnv1.Replica, seen *tarnv1.ReplicaObser
 		Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN(),
 		RPO: assignment.ReplicaRPO(s, r).Seconds(),
 	}
-	if seen.GetLag() != nil && !api.Filling(s, r) {
+	if seen.GetLag() != nil && !problem.Filling(s, r) {
 		out.Lag = seen.GetLag().AsDuration().Seconds()
 	}
 	if at := seen.GetHeadCreatedAt(); at != nil {

@@ -1,9 +1,10 @@
-package api
+package problem
 
 import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/controlplane/assignment"
@@ -23,7 +24,7 @@ const (
 // checkCopies adds a problem if a share has fewer complete copies than its extra specs require, or if they no
 // longer protect it.
 func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
-	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
+	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
 	if s.GetIsSoftDeleted() || isBeingRemoved(owner) {
 		return
 	}
@@ -49,7 +50,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, about: aboutShare(s), command: "tarn runbook share without a copy"},
 			"%s has %d of the %d replicas that tarn:replicas asks for: %s. See `tarn runbook share without a copy`.", t.shareText(s), len(replicas), wanted, ended(t.shortfall()(s).Error()))
 	} else if !complete {
-		t.addNoCopy(s, copies)
+		t.addNoCopy(s, owner, copies)
 	}
 	if complete {
 		t.checkBestCopy(s, copies)
@@ -60,7 +61,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 
 // hasOtherServer reports whether the cluster has a host that could take over from that of r.
 func (t *tally) hasOtherServer(r *tarnv1.Replica) bool {
-	for h := range t.view.Hosts() {
+	for h := range t.View.Hosts() {
 		if h.GetId() != r.GetHostId() && !h.GetOffsite() {
 			return true
 		}
@@ -68,7 +69,7 @@ func (t *tally) hasOtherServer(r *tarnv1.Replica) bool {
 	return false
 }
 
-func (t *tally) addNoCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
+func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarnv1.Replica) {
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s), command: "tarn replica create " + s.GetId() + " --wait"}
 	switch {
 	case len(copies) == 0 && raftfsm.Mirrored(s):
@@ -76,6 +77,14 @@ func (t *tally) addNoCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
 	case len(copies) == 0 && raftfsm.IsMember(s):
 		f.command = "tarn group show " + s.GetGroupId()
 		t.addProblem(f, "%s has no copy: it gets one beside each copy of its group. Run `%s` to see them.", t.shareText(s), f.command)
+	case s.GetWantedCopy() != nil && t.Who.IsOperator():
+		host, _, _ := strings.Cut(owner.GetHost(), "@")
+		f.command = fmt.Sprintf("tarn replicate %s --from %s --to %s", display.ShellWord(cmp.Or(owner.GetContainer(), owner.GetDataset(), owner.GetManagedFrom())),
+			display.ShellWord(host), display.ShellWord(s.GetWantedCopy().GetToHost()))
+		if s.GetTree() != nil {
+			f.command += " -r"
+		}
+		t.addProblem(f, "%s has no copy: `tarn replicate` has not finished. Run `%s` to go on.", t.shareText(s), f.command)
 	case len(copies) == 0:
 		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))
 	case raftfsm.Mirrored(s):
@@ -95,7 +104,7 @@ func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, cop
 		report := t.lastReport(r)
 		return report != nil && report.GetError() == nil && (report.GetTransfer() != nil || report.GetReady() || report.GetMirror().GetBrickRunning())
 	}
-	if !t.leads || t.now.Sub(since.AsTime()) < longestWithoutCopy || slices.ContainsFunc(copies, filling) || len(copies) == 0 && t.waitsForGroup(s) {
+	if !t.Leads || t.now.Sub(since.AsTime()) < longestWithoutCopy || slices.ContainsFunc(copies, filling) || len(copies) == 0 && t.waitsForGroup(s) {
 		return
 	}
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: since, command: "tarn replica create " + s.GetId() + " --wait"}
@@ -112,14 +121,14 @@ func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, cop
 
 // waitsForGroup reports whether s is a member that waits for its group's first copy, which speaks for it.
 func (t *tally) waitsForGroup(s *tarnv1.Share) bool {
-	return raftfsm.IsMember(s) && !slices.ContainsFunc(t.view.ReplicasOfShare(s.GetGroupId()), func(r *tarnv1.Replica) bool {
+	return raftfsm.IsMember(s) && !slices.ContainsFunc(t.View.ReplicasOfShare(s.GetGroupId()), func(r *tarnv1.Replica) bool {
 		return raftfsm.HasData(r) && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
 	})
 }
 
 // checkBestCopy adds a problem if every complete copy of a share is far behind.
 func (t *tally) checkBestCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
-	if !t.leads {
+	if !t.Leads {
 		return
 	}
 	var best *tarnv1.Replica
