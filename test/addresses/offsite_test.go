@@ -58,7 +58,7 @@ func TestKernelOffsite(t *testing.T) {
 	s.tarn("share set safe -e tarn:rate_limit=192K") // so that several reports fall between 2 and 6 MiB
 	s.says("replica list --share safe", "error +active")
 	s.refuses("offsite recover box --to agent1 --yes --timeout 1s", "come back all the same")
-	// The dead-man still guards the lost dataset's name. When that lease ends, the transfer is interrupted and resumed.
+	// The dead-man still guards the lost dataset's name. When that lease ends, the transfer may be interrupted and resumed.
 	s.says("replica list --share safe", `(full|resume) [2-5]\.\d MiB`)
 	s.must(s.Kill(t.Context(), "agent2"))
 	s.must(s.Start("agent2"))
