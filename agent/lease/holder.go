@@ -22,14 +22,14 @@ type Holder struct {
 	beat, fresh time.Duration
 	released    bool
 	// unguarded lists standing rights that have ended and have no deadline at the guard yet.
-	unguarded []Share
+	unguarded []grant
 }
 
 // grant is the right to write one share until an instant.
 type grant struct {
 	share       Share
 	sent, until time.Duration
-	// If standing is set, until is ignored. ended is LeaseShare.ends_standing.
+	// If standing is set, the right does not end at until. ended is LeaseShare.ends_standing.
 	standing bool
 	ended    uint64
 }
@@ -160,7 +160,7 @@ func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing
 func (h *Holder) end(g grant) {
 	delete(h.grants, g.share.ReplicaID)
 	if g.standing {
-		h.unguarded = append(h.unguarded, g.share)
+		h.unguarded = append(h.unguarded, g)
 	}
 }
 

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -52,6 +53,9 @@ func (k *Keeper) Resume(r Right) {
 	defer k.mu.Unlock()
 	now := k.config.Clock()
 	k.holder.Look(now)
+	if r.Standing {
+		r.Until = now
+	}
 	k.holder.grants[r.ReplicaID] = grant{share: r.Share, sent: now, until: r.Until, standing: r.Standing}
 }
 
@@ -67,13 +71,18 @@ func withoutStanding(granted []Share, answer *tarnv1.RenewLeaseResponse) []Share
 }
 
 // guardEnded arms a deadline for standing rights that have ended, in case the agent cannot unmount
-// their shares. The deadline is two margins away, which is about the time left on a revoked lease.
+// their shares. The agent gets the time that is left of their last grant, as with a revoked lease, and at least two
+// margins.
 func (k *Keeper) guardEnded(ctx context.Context) {
 	k.mu.Lock()
 	ended := k.holder.unguarded
 	k.holder.unguarded = nil
 	k.mu.Unlock()
-	if err := k.arm(ctx, ended, k.config.Clock()+2*k.config.Margin); err != nil {
+	shares, until := make([]Share, len(ended)), time.Duration(math.MaxInt64)
+	for i, g := range ended {
+		shares[i], until = g.share, min(until, g.until)
+	}
+	if err := k.arm(ctx, shares, max(until, k.config.Clock()+2*k.config.Margin)); err != nil {
 		k.config.Logger.Warn("dead-man was not told of standing rights that have ended", "err", err)
 	}
 }

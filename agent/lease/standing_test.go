@@ -55,3 +55,14 @@ func TestDeadmanGuardsTheEndOfAStandingRight(t *testing.T) {
 		})
 	}
 }
+
+// A planned promotion must leave a slow host as much time to stop as a lease would.
+func TestEndedStandingRightHasTheTimeOfALease(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.stand(t)
+		w.Want(nil)
+		if left := w.guard.deadline(share("a", 1).Target) - w.now(); left < span-every || left > span {
+			t.Errorf("the dead-man acts in %s, and a lease lasts %s", left, span)
+		}
+	})
+}
