@@ -43,7 +43,8 @@ func Fence(ctx context.Context, dataset string) error {
 	} else if inUse != "" {
 		err = errors.Join(err, fenceMark(ctx, dataset, propDetached+"="+inUse))
 	}
-	return errors.Join(below, err, detachAll(ctx, withoutSpared(ctx, outside)))
+	outside, unknown := withoutSpared(ctx, outside)
+	return errors.Join(below, err, unknown, detachAll(ctx, outside))
 }
 
 // PropSpared is a user property. Fence leaves the datasets that have or inherit it mounted, unless they are mounted
@@ -65,16 +66,20 @@ func mountsBelow(dataset string) (inside, outside []string) {
 	return inside, outside
 }
 
-// withoutSpared returns the datasets that are not known to have PropSpared.
-func withoutSpared(ctx context.Context, datasets []string) []string {
+// withoutSpared returns the datasets that lack PropSpared. If ZFS is too slow to tell, it returns none and an error, so
+// that the next attempt decides. A replica among them has a fence of its own.
+func withoutSpared(ctx context.Context, datasets []string) ([]string, error) {
 	path, err := findTool("", "zfs")
 	if err != nil || len(datasets) == 0 {
-		return datasets
+		return datasets, nil
 	}
 	r, args := runner{zfs: path, deadline: fenceDeadline}, []string{"get", "-H", "-s", "local,inherited", "-o", "name", PropSpared}
-	out, _ := r.output(ctx, invocation{op: "get", object: datasets[0], args: append(args, datasets...)}) // without an answer all are fenced
+	out, err := r.output(ctx, invocation{op: "get", object: datasets[0], args: append(args, datasets...)})
+	if err != nil && (errors.Is(err, ErrHung) || ctx.Err() != nil) {
+		return nil, err
+	}
 	spared := strings.Split(string(out), "\n")
-	return slices.DeleteFunc(datasets, func(name string) bool { return slices.Contains(spared, name) })
+	return slices.DeleteFunc(datasets, func(name string) bool { return slices.Contains(spared, name) }), nil
 }
 
 // detachAll detaches the mounts of datasets that inherit readonly from a fenced one.
