@@ -18,7 +18,11 @@ import (
 func (n *Node) watchLeader(ctx context.Context, r *raft.Raft) error {
 	timeout := n.cfg.Timeouts.Heartbeat
 	for ctx.Err() == nil {
-		_ = loop.Sleep(ctx, max(0, time.Until(r.LastContact().Add(timeout)))+timeout/100+rand.N(timeout/10))
+		left := max(0, time.Until(r.LastContact().Add(timeout)))
+		if r.State() == raft.Leader { // its last contact is old, and is renewed when it steps down
+			left = timeout
+		}
+		_ = loop.Sleep(ctx, left+timeout/100+rand.N(timeout/10))
 		if leader, _ := r.LeaderWithID(); leader == "" || r.State() != raft.Follower || time.Since(r.LastContact()) < timeout {
 			continue
 		}

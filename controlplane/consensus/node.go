@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -120,7 +121,8 @@ func (n *Node) Fail(err error) {
 func (n *Node) start(store *storage) (*raft.Raft, error) {
 	rc := n.cfg.raftConfig()
 	n.logs, n.disk = store.logs, store.db
-	n.trans = transport{acks: n.acks, moves: new(moves), NetworkTransport: newNetworkTransport(n.cfg.Stream, rc.Logger)}
+	rests := newRests(min(n.cfg.Timeouts.Heartbeat/3, longestRest))
+	n.trans = transport{acks: n.acks, moves: new(moves), rests: rests, NetworkTransport: newNetworkTransport(n.cfg.Stream, rc.Logger)}
 	r, err := newRaft(rc, n.fsm, store, n.trans)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), n.trans.Close())
@@ -131,13 +133,13 @@ func (n *Node) start(store *storage) (*raft.Raft, error) {
 
 // newRaft calls raft.NewRaft, and converts its panics to ErrStoreFailed. raft panics when it cannot
 // read or write the term or an entry.
-func newRaft(rc *raft.Config, fsm raft.FSM, store *storage, trans raft.Transport) (r *raft.Raft, err error) {
+func newRaft(rc *raft.Config, fsm raft.FSM, store *storage, trans transport) (r *raft.Raft, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%w: %v", ErrStoreFailed, p)
 		}
 	}()
-	r, err = raft.NewRaft(rc, fsm, store.logs, store.stable, store.snaps, trans)
+	r, err = raft.NewRaft(rc, fsm, wakingLog{store.logs, trans.rests}, store.stable, store.snaps, trans)
 	store.runs.Store(err == nil)
 	return r, err
 }
@@ -162,6 +164,7 @@ func (n *Node) serve(ctx context.Context, r *raft.Raft, store *storage) error {
 
 // stop shuts raft down before the transport: connections are released last.
 func (n *Node) stop(r *raft.Raft, store *storage) error {
+	n.trans.rests.end(math.MaxUint64)
 	err := r.Shutdown().Error()
 	n.trans.CloseStreams()
 	n.raft.Store(nil)

@@ -27,7 +27,7 @@ func (s *refusingStore) StoreLogs(logs []*raft.Log) error {
 // With pipelining, a refusal that has later entries behind it soon ends the replication to that follower.
 func TestFollowerThatRefusedAnEntryGetsLaterOnes(t *testing.T) {
 	c := newBareCluster(t, func(nt *raft.NetworkTransport) raft.Transport {
-		return transport{NetworkTransport: nt, acks: newAckTable()}
+		return transport{NetworkTransport: nt, acks: newAckTable(), rests: newRests(0)}
 	})
 	for range 12 {
 		leader, self := c.warmLeader(t)

@@ -113,7 +113,7 @@ const injections = 10
 
 func TestHeartbeatOfANewerTermCannotForgeEntries(t *testing.T) {
 	c := newBareCluster(t, func(nt *raft.NetworkTransport) raft.Transport {
-		return transport{NetworkTransport: nt, acks: newAckTable()}
+		return transport{NetworkTransport: nt, acks: newAckTable(), rests: newRests(0)}
 	})
 	client := injector(t)
 	for range injections {

@@ -196,7 +196,7 @@ func checkKeys(name []byte, b *bbolt.Bucket) error {
 // storage holds the open log, stable store and snapshot store.
 type storage struct {
 	db     *raftboltdb.BoltStore
-	logs   raft.LogStore
+	logs   *raft.LogCache
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
 	runs   atomic.Bool // set once raft has started

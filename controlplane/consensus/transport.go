@@ -22,7 +22,7 @@ func newNetworkTransport(stream raft.StreamLayer, logger hclog.Logger) *raft.Net
 	})
 }
 
-// transport wraps raft's NetworkTransport with two changes.
+// transport wraps raft's NetworkTransport with three changes.
 //
 // It disables the heartbeat fast path. On that path, a newer term makes raft 1.8.0 change term and
 // state concurrently with the leader loop, which can store an entry under a term that this node never
@@ -31,10 +31,13 @@ func newNetworkTransport(stream raft.StreamLayer, logger hclog.Logger) *raft.Net
 // It records when each acknowledged request was sent. raft's VerifyLeader counts any response that
 // arrives after the call, even to a request sent long before, although that follower may since have
 // voted for another server.
+//
+// It holds back requests that repeat the last one; see rests.
 type transport struct {
 	*raft.NetworkTransport
 	acks  *ackTable
 	moves *moves
+	rests *rests
 }
 
 // SetHeartbeatHandler ignores the handler, so that heartbeats are queued like all other RPCs.
@@ -42,8 +45,10 @@ func (t transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // AppendEntries implements raft.Transport, and records the acknowledgement.
 func (t transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	t.rests.wait(id, req)
 	began := t.acks.begin()
 	err := t.NetworkTransport.AppendEntries(id, t.moves.address(id, target), req, resp)
+	t.rests.sent(id, req, err == nil && resp.Success)
 	if err == nil && resp.Term == req.Term {
 		t.acks.record(id, ack{term: req.Term, began: began, lastLog: resp.LastLog, at: time.Now()})
 	}
