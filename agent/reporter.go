@@ -31,6 +31,7 @@ type reporter struct {
 	live      *liveness
 	clients   *connections
 	offsite   *offsiteHost // nil unless the host is off-site
+	leader    leadersReports
 	// mends is set once a report had text that is not UTF-8, such as a path in an error of ZFS.
 	mends bool
 }
@@ -89,6 +90,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
+	r.leader.abridge(req, r.lease.workers.assignment)
 	if full {
 		req.Pools = r.pools.reports()
 		req.Connections = r.clients.report(r.lease.workers.assignments())
@@ -100,6 +102,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	r.pools.orphans.Tell(req)
 	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
 	resp, err := call(ctx, r.control, "Report", callTimeout, r.control.Report, r.encodable(req))
+	r.leader.answered(resp)
 	if err != nil {
 		if _, unfit := proto.Marshal(req); unfit != nil {
 			r.mends = true

@@ -152,15 +152,16 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	s.Count("report", "taken", 1)
 	req.Replicas = slices.DeleteFunc(req.GetReplicas(), func(r *tarnv1.ReplicaReport) bool { return onOtherHost(v, r.GetReplicaId(), req.GetHostId()) })
 	full := s.Soft.Report(req, time.Now())
-	out := &tarnv1.ReportResponse{WantFull: full, Inquiries: s.Soft.Inquiries(req.GetHostId())}
+	out := &tarnv1.ReportResponse{WantFull: full, TakesUnchanged: true, Inquiries: s.Soft.Inquiries(req.GetHostId())}
 	out.Revocations, out.SentAt = s.revocations.listIfChanged(v, req.GetRevocationsDigest()), timestamppb.Now()
-	if req.GetFull() {
+	periodic := req.GetFull() || req.GetRestUnchanged()
+	if periodic {
 		out.PeerClockDiffers = s.peerClockDiffers(v, req.GetHostId())
 	}
 	if gate.From(ctx).Grant == gate.Offsite { // it gets neither gossip keys nor the addresses of clients
 		return out, nil
 	}
-	if req.GetFull() {
+	if periodic {
 		out.Connections = s.connections.exchange(v, req)
 	}
 	if req.GetGossip().GetRunning() {

@@ -22,7 +22,7 @@ func (s *State) Contact(r *tarnv1.Replica) Contact {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := Contact{Since: s.since, TTL: s.cfg.TTL, ReportInterval: s.cfg.ReportInterval, Host: s.hosts[r.GetHostId()]}
-	if seen := s.replicas.get(r.GetId()); seen != nil && seen.HostID == r.GetHostId() {
+	if seen := s.seen(r.GetId()); seen != nil && seen.HostID == r.GetHostId() {
 		c.Replica = seen
 	}
 	return c

@@ -13,7 +13,7 @@ import (
 // returns nil if nothing is known.
 func (s *State) Following(rep *tarnv1.Replica, ownerID string, now time.Time) *tarnv1.ReplicaObservation {
 	s.mu.Lock()
-	r, owner, since := s.replicas.get(rep.GetId()), s.replicas.get(ownerID), s.since
+	r, owner, since := s.seen(rep.GetId()), s.seen(ownerID), s.since
 	s.mu.Unlock()
 	o := &tarnv1.ReplicaObservation{LagBytes: -1}
 	if r != nil {

@@ -33,7 +33,7 @@ func (s *State) backlogAge(m *tarnv1.Mirror, replicaID string, now time.Time) (a
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, slot := range m.GetSlots() {
-		peer := s.replicas.get(slot.GetReplicaId())
+		peer := s.seen(slot.GetReplicaId())
 		if slot.GetReplicaId() == replicaID || !s.fresh(peer, now) || !peer.Report.GetMirror().GetBrickRunning() {
 			continue
 		}

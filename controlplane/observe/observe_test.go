@@ -286,3 +286,20 @@ func TestPassing(t *testing.T) {
 		t.Error("a pass of the last leadership bars this one")
 	}
 }
+
+// A report that confirms the other replicas must not make the earlier lag of a replica that it names look newer.
+func TestUnchangedConfirmsOnlyWhatItLeavesOut(t *testing.T) {
+	s := newState(t)
+	s.Report(report("s1", 1, true, "a", "b"), at(0))
+	next := report("s1", 2, false)
+	next.RestUnchanged, next.Replicas = true, []*tarnv1.ReplicaReport{{ReplicaId: "b", HeadGuid: 1}}
+	s.Report(next, at(5*time.Second))
+	restarted := report("s2", 1, false)
+	restarted.RestUnchanged = true
+	s.Report(restarted, at(9*time.Second))
+	for id, want := range map[string]time.Duration{"a": 5 * time.Second, "b": 10 * time.Second} {
+		if got := s.Observation(id, at(9*time.Second)).GetLag().AsDuration(); got != want {
+			t.Errorf("the lag of %s is %s, want %s", id, got, want)
+		}
+	}
+}

@@ -15,11 +15,21 @@ func newReplicaTable() replicaTable {
 	return replicaTable{btree.NewG(16, func(a, b replicaRow) bool { return a.id < b.id })}
 }
 
-// get returns the last report on a replica, or nil.
-func (t replicaTable) get(id string) *ReplicaSeen {
-	row, _ := t.tree.Get(replicaRow{id: id})
+// get returns the last report on a replica, or nil. If its host has since said that the replica is unchanged, the
+// report counts as having arrived again then.
+func (t replicaTable) get(id string, hosts map[string]*HostSeen) *ReplicaSeen {
+	row, found := t.tree.Get(replicaRow{id: id})
+	if !found {
+		return nil
+	}
+	if h := hosts[row.seen.HostID]; h != nil && !row.seen.Stale && h.confirmed.After(row.seen.At) {
+		return newSeen(h.HostID, row.seen.Report, row.seen, h.confirmed)
+	}
 	return row.seen
 }
+
+// seen returns the last report on a replica, or nil. The caller has the lock.
+func (s *State) seen(id string) *ReplicaSeen { return s.replicas.get(id, s.hosts) }
 
 // note replaces the report on a replica; nil forgets it. The caller has the lock.
 func (s *State) note(id string, seen *ReplicaSeen) {

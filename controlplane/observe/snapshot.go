@@ -59,7 +59,7 @@ func (s *Snapshot) Running(opID string, startedAt, now time.Time) time.Duration 
 }
 
 // Report returns the last report on a replica, by whatever host; nil if there is none.
-func (s *Snapshot) Report(replicaID string) *ReplicaSeen { return s.replicas.get(replicaID) }
+func (s *Snapshot) Report(replicaID string) *ReplicaSeen { return s.replicas.get(replicaID, s.Hosts) }
 
 // Replica returns the last report on r by the host that r is on; nil if there is none.
 func (s *Snapshot) Replica(r *tarnv1.Replica) *ReplicaSeen {

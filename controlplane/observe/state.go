@@ -91,6 +91,8 @@ type HostSeen struct {
 	SentAt, CertificateEnds *timestamppb.Timestamp
 
 	sequence uint64
+	// confirmed is when the host last said that the replicas which it left out are unchanged.
+	confirmed time.Time
 }
 
 // ReplicaSeen is the last report on a replica. Treat it as immutable.
@@ -188,10 +190,19 @@ func (s *State) Report(req *tarnv1.ReportRequest, now time.Time) (wantFull bool)
 		return !old.Full
 	}
 	host := newHostSeen(old, req, now)
+	s.storeReplicas(host.HostID, req, now) // first, because this report confirms no earlier one that it replaces
 	s.hosts[host.HostID] = host
-	s.storeReplicas(host.HostID, req, now)
-	s.notify()
+	if !s.routine(old, req, now) {
+		s.notify()
+	}
 	return !host.Full
+}
+
+// routine reports whether a report can wait for the leader's next regular round: it only says that a host which was
+// heard all along is unchanged.
+func (s *State) routine(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) bool {
+	return req.GetRestUnchanged() && len(req.GetReplicas())+len(req.GetPurges()) == 0 &&
+		old != nil && now.Sub(old.At) <= s.cfg.TTL && old.AssignmentsRevision == req.GetAssignmentsRevision()
 }
 
 func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
@@ -210,8 +221,11 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 		h.OrphansAt = old.OrphansAt
 	}
 	if old != nil {
-		h.Full = h.Full || old.Full
+		h.Full, h.confirmed = h.Full || old.Full, old.confirmed
 		maps.Copy(h.Pools, old.Pools)
+	}
+	if h.Full && req.GetRestUnchanged() {
+		h.confirmed = now
 	}
 	for _, p := range req.GetPools() {
 		h.Pools[p.GetName()] = p
@@ -227,7 +241,7 @@ func (s *State) storeReplicas(hostID string, req *tarnv1.ReportRequest, now time
 	for _, r := range req.GetReplicas() {
 		id := r.GetReplicaId()
 		named[id] = true
-		s.note(id, newSeen(hostID, r, s.replicas.get(id), now))
+		s.note(id, newSeen(hostID, r, s.seen(id), now))
 	}
 	if !req.GetFull() {
 		return
@@ -276,7 +290,7 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 // markStale marks the replica reports from a host's previous session as stale.
 func (s *State) markStale(hostID string) {
 	for id := range s.onHost[hostID] {
-		old := *s.replicas.get(id)
+		old := *s.seen(id)
 		old.Stale = true
 		s.note(id, &old)
 	}
@@ -358,7 +372,7 @@ func (s *State) Pool(hostID, pool string) (*tarnv1.PoolReport, bool) {
 // The lag grows while the agent is silent.
 func (s *State) Observation(replicaID string, now time.Time) *tarnv1.ReplicaObservation {
 	s.mu.Lock()
-	r := s.replicas.get(replicaID)
+	r := s.seen(replicaID)
 	s.mu.Unlock()
 	if r == nil {
 		return nil
@@ -390,7 +404,7 @@ func (s *State) Snapshot(now time.Time, leases *Leases) *Snapshot {
 func (s *State) Copies(replicaID string) []*tarnv1.DivergentCopy {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r := s.replicas.get(replicaID); r != nil {
+	if r := s.seen(replicaID); r != nil {
 		return r.Report.GetDivergentCopies()
 	}
 	return nil

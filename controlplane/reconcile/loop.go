@@ -108,7 +108,7 @@ func (l *Loop) Run(ctx context.Context) error {
 }
 
 // sweepShare limits rounds over all shares to 1/sweepShare of the time while all hosts report on time.
-// Each report triggers a round over its own shares anyway.
+// A replica that has changed triggers a round over its share anyway.
 const sweepShare = 500
 
 // sweepDue reports whether the next round has to visit all shares.

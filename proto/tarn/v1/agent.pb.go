@@ -1783,10 +1783,13 @@ type ReportRequest struct {
 	// The time of sending by the host's clock. Used for display only.
 	SentAt            *timestamppb.Timestamp `protobuf:"bytes,240,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,241,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
-	// Client connections to this host's service addresses. Only in a full report.
+	// Client connections to this host's service addresses. Only with full or rest_unchanged.
 	Connections []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
 	// From an off-site host: the orders that wait, at most 1000.
-	HeldOrders    []*HeldOrder `protobuf:"bytes,340,rep,name=held_orders,json=heldOrders,proto3" json:"held_orders,omitempty"`
+	HeldOrders []*HeldOrder `protobuf:"bytes,340,rep,name=held_orders,json=heldOrders,proto3" json:"held_orders,omitempty"`
+	// The report stands for a full one: each replica that it leaves out is as the host last reported it, and its lag
+	// is no larger. Only for a leader that has answered with takes_unchanged.
+	RestUnchanged bool `protobuf:"varint,370,opt,name=rest_unchanged,json=restUnchanged,proto3" json:"rest_unchanged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1975,6 +1978,13 @@ func (x *ReportRequest) GetHeldOrders() []*HeldOrder {
 	return nil
 }
 
+func (x *ReportRequest) GetRestUnchanged() bool {
+	if x != nil {
+		return x.RestUnchanged
+	}
+	return false
+}
+
 type ReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The leader wants a full report at once, for example because it is newly elected.
@@ -1988,15 +1998,17 @@ type ReportResponse struct {
 	// current.
 	Revocations *Revocations `protobuf:"bytes,61,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	// Client connections that the owners of this host's secondaries have reported. Only in response to a
-	// full report.
+	// report with full or rest_unchanged.
 	Connections []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
 	// The leader's time. Unset if the leader is too old to compare clocks.
 	SentAt *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	// A host that has a share in common with this one has a clock that differs by more than a day. Unset if the
 	// leader has not compared them.
 	PeerClockDiffers *bool `protobuf:"varint,351,opt,name=peer_clock_differs,json=peerClockDiffers,proto3,oneof" json:"peer_clock_differs,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The leader understands ReportRequest.rest_unchanged.
+	TakesUnchanged bool `protobuf:"varint,370,opt,name=takes_unchanged,json=takesUnchanged,proto3" json:"takes_unchanged,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
@@ -2074,6 +2086,13 @@ func (x *ReportResponse) GetSentAt() *timestamppb.Timestamp {
 func (x *ReportResponse) GetPeerClockDiffers() bool {
 	if x != nil && x.PeerClockDiffers != nil {
 		return *x.PeerClockDiffers
+	}
+	return false
+}
+
+func (x *ReportResponse) GetTakesUnchanged() bool {
+	if x != nil {
+		return x.TakesUnchanged
 	}
 	return false
 }
@@ -4910,7 +4929,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\x8b\b\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xb3\b\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -4936,7 +4955,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x13certificate_ends_at\x18\xf1\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x127\n" +
 	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
 	"\vheld_orders\x18\xd4\x02 \x03(\v2\x12.tarn.v1.HeldOrderR\n" +
-	"heldOrders\"\xfe\x02\n" +
+	"heldOrders\x12&\n" +
+	"\x0erest_unchanged\x18\xf2\x02 \x01(\bR\rrestUnchanged\"\xa8\x03\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
@@ -4944,7 +4964,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vrevocations\x18= \x01(\v2\x14.tarn.v1.RevocationsR\vrevocations\x127\n" +
 	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
 	"\asent_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x122\n" +
-	"\x12peer_clock_differs\x18\xdf\x02 \x01(\bH\x00R\x10peerClockDiffers\x88\x01\x01B\x15\n" +
+	"\x12peer_clock_differs\x18\xdf\x02 \x01(\bH\x00R\x10peerClockDiffers\x88\x01\x01\x12(\n" +
+	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchangedB\x15\n" +
 	"\x13_peer_clock_differs\"\xe6\x02\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
