@@ -1,3 +1,4 @@
-// Package scale measures the control plane of a large cluster: make bench-scale. The nodes are real processes. The
-// agents are simulated in one process, and have neither storage nor gossip.
+// Package scale measures how the cost of tarn grows: with the hosts of a large cluster, and with the datasets of two
+// servers. The nodes are real processes. The agents of the large cluster are simulated in one process, and have neither
+// storage nor gossip.
 package scale

@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	coalesce = 100 * time.Millisecond
-	pollWait = 30 * time.Second
+	coalesce  = 100 * time.Millisecond
+	pollWait  = 30 * time.Second
+	fullEvery = 60
 )
 
 // The default times of leases and reports, multiplied by -stretch.
@@ -181,33 +182,37 @@ func (h *host) take(resp *tarnv1.RenewLeaseResponse, sent time.Time) {
 
 func (h *host) report(ctx context.Context) {
 	var sequence uint64
+	var confirms int // how many more periodic reports may leave out the unchanged replicas
 	for due := time.Now().Add(rand.N(reportEvery())); pause(ctx, time.Until(due), h.news); {
 		if time.Now().Before(due) {
 			pause(ctx, coalesce, nil)
 		}
 		sequence++
-		req := h.compose(sequence, !time.Now().Before(due))
+		periodic := !time.Now().Before(due)
+		req := h.compose(sequence, periodic && confirms == 0, periodic && confirms > 0)
 		limited, cancel := context.WithTimeout(ctx, 2*reportEvery())
 		resp, err := h.api.Agent.Report(limited, req)
 		switch cancel(); {
 		case err != nil:
-			due = time.Now().Add(time.Second)
-		case req.GetFull():
-			due = time.Now().Add(reportEvery())
+			due, confirms = time.Now().Add(time.Second), 0
 		case resp.GetWantFull():
-			due = time.Now()
+			due, confirms = time.Now(), 0
+		case req.GetFull() && resp.GetTakesUnchanged():
+			due, confirms = time.Now().Add(reportEvery()), fullEvery
+		case periodic:
+			due, confirms = time.Now().Add(reportEvery()), max(0, confirms-1)
 		}
 	}
 }
 
-func (h *host) compose(sequence uint64, full bool) *tarnv1.ReportRequest {
+func (h *host) compose(sequence uint64, full, confirms bool) *tarnv1.ReportRequest {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	req := &tarnv1.ReportRequest{
-		HostId: h.id, SessionId: h.session, Sequence: sequence, AssignmentsRevision: h.assigned.Revision, Full: full,
+		HostId: h.id, SessionId: h.session, Sequence: sequence, AssignmentsRevision: h.assigned.Revision, Full: full, RestUnchanged: confirms,
 		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER, OrphansKnown: true, SentAt: timestamppb.Now(),
 	}
-	if full {
+	if full || confirms {
 		req.Pools = []*tarnv1.PoolReport{{Name: "tank", TotalCapacityGib: 10_000, FreeCapacityGib: 10_000 - float64(h.assigned.Len()), Health: "ONLINE"}}
 	}
 	for _, a := range h.assigned.All() {

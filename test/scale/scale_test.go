@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/cmd/tarn/dev"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -25,7 +26,7 @@ var (
 	stretch  = flag.Int("stretch", 1, "factor for the times of leases and reports, to fit a larger cluster on few cores")
 	rest     = flag.Duration("rest", time.Minute, "how long the cluster is watched at rest")
 	patience = flag.Duration("patience", 20*time.Minute, "time limit of each step")
-	profiles = flag.String("profiles", "", "directory for a processor profile of the leader in each step")
+	profiles = flag.String("profiles", "", "directory for processor profiles of the nodes in each step")
 )
 
 // BenchmarkFleet fills a cluster, and measures it at rest, in a change of leader, and while hosts die.
@@ -40,26 +41,22 @@ func BenchmarkFleet(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-func (f *fleet) report(value float64, unit string) {
-	fmt.Printf("  %s: %.3g\n", unit, value)
-	f.b.ReportMetric(value, unit)
-}
-
 // step runs one part of the benchmark, and prints its figures at once.
 func (f *fleet) step(name string, do func()) {
 	fmt.Println(name)
-	if *profiles != "" {
-		go f.profile(name)
-	}
+	f.profile(name, f.nodes)
 	begun := time.Now()
 	lapses, reserve := f.watchLeases(do)
 	fmt.Printf("  took %.1f s; %d renewals were late, and the closest had %.1f s left\n", time.Since(begun).Seconds(), lapses, reserve.Seconds())
 	f.b.ReportMetric(float64(lapses), name+"-late-leases")
 }
 
-// profile saves the next half minute of all nodes that run.
-func (f *fleet) profile(step string) {
-	for _, n := range f.nodes {
+// profile saves the next half minute of the nodes that run, if -profiles asks for that.
+func (c cluster) profile(step string, nodes []dev.Node) {
+	if *profiles == "" {
+		return
+	}
+	for _, n := range nodes {
 		go func() {
 			if resp, err := http.Get("http://" + n.Admin() + "/debug/pprof/profile"); err == nil {
 				defer resp.Body.Close()
