@@ -63,6 +63,8 @@ type Client struct {
 }
 
 type hostClients struct {
+	// bulk has the streams, and poll all other requests. A receiver asks for properties while it holds a stream, so
+	// that request must not wait for a stream's connection.
 	bulk, poll *http.Client
 	// wanted carries the requests for a connection that an off-site host offers.
 	wanted chan chan net.Conn

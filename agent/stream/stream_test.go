@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -360,4 +361,28 @@ func TestFinishHasABound(t *testing.T) {
 			}
 		})
 	}
+}
+
+// In the promotion of a large tree every receiver asks for the properties while it holds the final stream.
+func TestPropertiesDoNotWaitForStreams(t *testing.T) {
+	var held sync.WaitGroup
+	held.Add(defaultStreams)
+	r := newRig(t, time.Minute, func(next http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			if req.URL.Path != pathPull {
+				next.ServeHTTP(w, req)
+				return
+			}
+			held.Done()
+			<-t.Context().Done()
+		})
+	})
+	for range defaultStreams {
+		go r.client.Pull(t.Context(), r.request()) //nolint:errcheck // it ends with the test
+	}
+	held.Wait()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	_, err := r.client.Properties(ctx, r.request())
+	fatal(t, err)
 }

@@ -207,7 +207,9 @@ func (p *pair) write(dirs []string) {
 
 // timed reports how long a command takes.
 func (p *pair) timed(name, format string, args ...any) {
-	p.profile(name, p.Nodes())
+	if name != "list" { // which ends long before a profile
+		p.profile(name, p.Nodes())
+	}
 	begun := time.Now()
 	p.must(p.tarn(p.b.Context(), format, args...))
 	p.report(time.Since(begun).Seconds(), name+"-s")
