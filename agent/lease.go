@@ -146,6 +146,14 @@ func (l *hostLease) wanted(assignments []*tarnv1.Assignment) []lease.Share {
 // markSettled lets the dead-man forget a replica that can no longer be written on this host.
 func (l *hostLease) markSettled(as *tarnv1.Assignment) { l.Settled(l.target(as)) }
 
+// stopped implements replicate.Config.Stopped. The final snapshots of a large tree take longer than a lease. A container
+// stays guarded, since its fence covers the datasets that are no members yet.
+func (l *hostLease) stopped(as *tarnv1.Assignment) {
+	if as.GetContainer() == "" {
+		l.markSettled(as)
+	}
+}
+
 // spareInPlace lets the dead-man forget an owner in place that stays mounted although its right to write
 // ends: its share is being unmanaged, or its dataset has a new name. Call it before the workers get next.
 func (l *hostLease) spareInPlace(next []*tarnv1.Assignment) {

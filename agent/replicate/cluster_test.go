@@ -175,6 +175,7 @@ func (h *testHost) start() {
 		ReplicaID: h.replica, ShareID: h.c.share, Pool: h.pool, Base: testBase, Engine: h.fs, Lacks: lacks, Can: flagsOf(h.fs),
 		Place: h.place, Places: h.places, Source: h.client, Feed: feed, Board: h.board, Cadence: cadence, Exports: h.exports, Lease: h.lease, Keys: h.keys, Damage: h.damage,
 		Publish: func(*tarnv1.ReplicaReport) { h.c.poke() }, Logger: log, KeepRecent: 4, AwayBudget: h.away, Settle: h.settle,
+		Stopped: func(*tarnv1.Assignment) { h.hear("stopped", 1) },
 		Hooks: Hooks{
 			Step: h.stepped, Bytes: func(_, _ string, n int64) { h.hear("bytes", int(n)) },
 			Discarded: func(reason string, n int64) { h.hear("discarded "+reason, int(n)) },

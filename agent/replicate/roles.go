@@ -275,7 +275,12 @@ func (s *state) acked() bool {
 	if s.a.GetSeal() {
 		return s.f.ds == nil && s.f.away == "" || s.markedFenced() && !s.token()
 	}
-	return s.f.ds != nil && !s.reachable() && !s.open() && s.f.ds.ReadOnly && s.final() && s.markedFenced()
+	return s.stopped() && s.final() && s.markedFenced()
+}
+
+// stopped reports whether a demotion has done all that the dead-man would do.
+func (s *state) stopped() bool {
+	return s.a.GetRole() == tarnv1.Role_ROLE_FENCED && s.f.ds != nil && !s.reachable() && !s.open() && s.f.ds.ReadOnly
 }
 
 // deleteRules returns the rules that remove a replica from this host. Divergent copies are kept.

@@ -74,6 +74,9 @@ func (w *Worker) round(ctx context.Context) {
 		w.finishResync()
 		w.giveUpRevert()
 		w.awaitSurvey()
+		if w.s.stopped() && w.cfg.Stopped != nil {
+			w.cfg.Stopped(w.s.a)
+		}
 		act := w.next()
 		if act.kind == doIdle || act.kind == doRefuse {
 			w.recordRefusal(act)

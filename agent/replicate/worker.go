@@ -65,6 +65,8 @@ type Config struct {
 	Lease   Lease
 	// Publish is called with the replica's report after every change. It must not block.
 	Publish func(*tarnv1.ReplicaReport)
+	// Stopped is called as soon as a demoted replica can no longer be written, before its final snapshot; optional.
+	Stopped func(*tarnv1.Assignment)
 	// Inventory is that of the pool, which all its replicas share.
 	Inventory *inventory.Pool
 	// Clocks says whether the host's clock is disputed; optional.

@@ -259,12 +259,15 @@ func TestBusyUnmountHoldsUpDemotion(t *testing.T) {
 	c.until("busy is reported", func() bool {
 		return a.report().GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY
 	})
-	if a.report().GetDemoteAck() != nil {
-		testenv.Broken(t, "acknowledged while still mounted")
+	if a.report().GetDemoteAck() != nil || a.heard("stopped") > 0 {
+		testenv.Broken(t, "acknowledged, or taken from the dead-man, while still mounted")
 		t.FailNow()
 	}
 	a.mem.SetBusy(a.dataset(), false)
 	c.until("acknowledged once unmounted", func() bool { return a.report().GetDemoteAck() != nil })
+	if a.heard("stopped") < 2 { // once before each of the remaining steps
+		t.Error("the dead-man was not released before the final snapshot")
+	}
 }
 
 // TestForcedFailoverKeepsDivergentData lets the old owner come back with data that
