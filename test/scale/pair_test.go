@@ -100,21 +100,19 @@ func (p *pair) commands(agent string) (sum float64) {
 	return sum
 }
 
-// atRest reports the cost of idle replicas, and returns the first server's share of a core.
-func (p *pair) atRest(name string, copies int) (cores float64) {
+// atRest reports the cost of idle replicas.
+func (p *pair) atRest(name string, copies int) {
 	p.await("all copies are in sync", func(s *tarnv1.ClusterStatus) bool { return int(s.GetReplicasInSync()) >= copies })
 	pause(p.b.Context(), settling, nil)
 	source, target := p.commands("agent1"), p.commands("agent2")
 	used := p.usage()
 	p.profile(name, p.Nodes())
 	pause(p.b.Context(), *rest, nil)
-	cores = (p.usage() - used).Seconds() / rest.Seconds()
-	p.report(100*cores, name+"-percent")
+	p.report(100*(p.usage()-used).Seconds()/rest.Seconds(), name+"-percent")
 	if p.Engine() != "" {
 		p.report((p.commands("agent1")-source)/rest.Minutes(), name+"-source-commands/min")
 		p.report((p.commands("agent2")-target)/rest.Minutes(), name+"-target-commands/min")
 	}
-	return cores
 }
 
 // restart starts all nodes anew, from another program.
@@ -170,7 +168,8 @@ func BenchmarkTree(b *testing.B) {
 			dirs := p.plantTree(n)
 			p.start()
 			p.timed("copy", "replicate -r %s/tree --from agent1 --to agent2 --yes", p.pools[0])
-			p.rounds(dirs[len(dirs)-5:], p.atRest("idle", 1))
+			p.atRest("idle", 1)
+			p.rounds(dirs[:5])
 			p.timed("list", "list")
 			p.timed("promotion", "group promote tree --to agent2 --wait")
 			b.ReportMetric(0, "ns/op")
@@ -215,14 +214,13 @@ func (p *pair) timed(name, format string, args ...any) {
 	p.report(time.Since(begun).Seconds(), name+"-s")
 }
 
-// rounds reports the first server's processor time for a round in which some directories have changed, beyond the
-// cores that it needs at rest.
-func (p *pair) rounds(dirs []string, idle float64) {
+// rounds reports the first server's processor time from one round to the next, while some directories change.
+func (p *pair) rounds(dirs []string) {
 	const interval, rounds = 15 * time.Second, 4 // a quarter of the default RPO
 	used := p.usage()
 	for range rounds {
 		p.write(dirs)
 		pause(p.b.Context(), interval, nil)
 	}
-	p.report(1000*((p.usage()-used).Seconds()/rounds-idle*interval.Seconds()), "round-ms")
+	p.report(1000*(p.usage()-used).Seconds()/rounds, "round-ms")
 }
