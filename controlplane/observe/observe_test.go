@@ -303,3 +303,27 @@ func TestUnchangedConfirmsOnlyWhatItLeavesOut(t *testing.T) {
 		}
 	}
 }
+
+func TestUnchangedAfterAMissedReportConfirmsNothing(t *testing.T) {
+	s := newState(t)
+	s.Report(report("s1", 1, true, "a"), at(0))
+	next := report("s1", 3, false)
+	next.RestUnchanged = true
+	if !s.Report(next, at(5*time.Second)) || !s.Observation("a", at(5*time.Second)).GetReportedAt().AsTime().Equal(at(0)) {
+		t.Error("the leader relies on a report that another one has taken")
+	}
+}
+
+func TestUnchangedReplicasOfASuspendedPoolAreNews(t *testing.T) {
+	s := newState(t)
+	for i, health := range []string{"ONLINE", "ONLINE", "SUSPENDED"} {
+		req := report("s1", uint64(i+1), true, "a")
+		if req.Pools = []*tarnv1.PoolReport{{Name: "tank", Health: health}}; i > 0 {
+			req.Full, req.RestUnchanged, req.Replicas = false, true, nil
+		}
+		s.Report(req, at(time.Duration(i)*time.Second))
+		if _, news := s.TakeNews()["a"]; news != (i != 1) {
+			t.Errorf("report %d: the replica is news: %t", i, news)
+		}
+	}
+}

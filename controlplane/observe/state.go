@@ -93,6 +93,8 @@ type HostSeen struct {
 	sequence uint64
 	// confirmed is when the host last said that the replicas which it left out are unchanged.
 	confirmed time.Time
+	// gap means that a report since the last full one has not arrived here. It may have gone to a deposed leader.
+	gap bool
 }
 
 // ReplicaSeen is the last report on a replica. Treat it as immutable.
@@ -192,17 +194,21 @@ func (s *State) Report(req *tarnv1.ReportRequest, now time.Time) (wantFull bool)
 	host := newHostSeen(old, req, now)
 	s.storeReplicas(host.HostID, req, now) // first, because this report confirms no earlier one that it replaces
 	s.hosts[host.HostID] = host
-	if !s.routine(old, req, now) {
+	routine := req.GetRestUnchanged() && s.sameHost(old, host)
+	if req.GetRestUnchanged() && !routine {
+		maps.Copy(s.news, s.onHost[host.HostID])
+	}
+	if !routine || len(req.GetReplicas()) > 0 { // otherwise the leader's next regular round is early enough
 		s.notify()
 	}
-	return !host.Full
+	return !host.Full || host.gap && req.GetRestUnchanged()
 }
 
-// routine reports whether a report can wait for the leader's next regular round: it only says that a host which was
-// heard all along is unchanged.
-func (s *State) routine(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) bool {
-	return req.GetRestUnchanged() && len(req.GetReplicas())+len(req.GetPurges()) == 0 &&
-		old != nil && now.Sub(old.At) <= s.cfg.TTL && old.AssignmentsRevision == req.GetAssignmentsRevision()
+// sameHost reports whether a host was heard all along, and says nothing that bears on its replicas.
+func (s *State) sameHost(old, now *HostSeen) bool {
+	return old != nil && now.At.Sub(old.At) <= s.cfg.TTL && len(now.Purges) == 0 &&
+		old.AssignmentsRevision == now.AssignmentsRevision && old.FenceClass == now.FenceClass &&
+		maps.EqualFunc(old.Pools, now.Pools, func(a, b *tarnv1.PoolReport) bool { return a.GetHealth() == b.GetHealth() })
 }
 
 func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
@@ -222,9 +228,10 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 	}
 	if old != nil {
 		h.Full, h.confirmed = h.Full || old.Full, old.confirmed
+		h.gap = !req.GetFull() && (old.gap || h.sequence != old.sequence+1)
 		maps.Copy(h.Pools, old.Pools)
 	}
-	if h.Full && req.GetRestUnchanged() {
+	if h.Full && !h.gap && req.GetRestUnchanged() {
 		h.confirmed = now
 	}
 	for _, p := range req.GetPools() {
