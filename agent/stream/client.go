@@ -63,9 +63,9 @@ type Client struct {
 }
 
 type hostClients struct {
-	// bulk has the streams, and poll all other requests. A receiver asks for properties while it holds a stream, so
-	// that request must not wait for a stream's connection.
-	bulk, poll *http.Client
+	// Each kind of request has its own connections. A receiver asks for properties while it holds a stream, and
+	// hundreds of such requests must not delay the poll.
+	bulk, poll, properties *http.Client
 	// wanted carries the requests for a connection that an off-site host offers.
 	wanted chan chan net.Conn
 	// noPlain is when a plain (non-TLS) connection to this host last failed, or nil.
@@ -94,9 +94,14 @@ func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, h := range c.hosts {
-		h.bulk.CloseIdleConnections()
-		h.poll.CloseIdleConnections()
+		h.closeIdle()
 	}
+}
+
+func (h *hostClients) closeIdle() {
+	h.bulk.CloseIdleConnections()
+	h.poll.CloseIdleConnections()
+	h.properties.CloseIdleConnections()
 }
 
 func (c *Client) host(id string) *hostClients {
@@ -107,7 +112,7 @@ func (c *Client) host(id string) *hostClients {
 		wanted := make(chan chan net.Conn)
 		h = &hostClients{
 			bulk: &http.Client{Transport: c.transport(id, wanted)}, poll: &http.Client{Transport: c.transport(id, wanted)},
-			wanted: wanted, running: map[*context.CancelCauseFunc]struct{}{},
+			properties: &http.Client{Transport: c.transport(id, wanted)}, wanted: wanted, running: map[*context.CancelCauseFunc]struct{}{},
 		}
 		c.hosts[id] = h
 	}

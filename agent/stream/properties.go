@@ -67,7 +67,7 @@ func (c *Client) Properties(ctx context.Context, req Request) (answer Properties
 	ctx, cancel := h.begin(ctx)
 	defer cancel(nil)
 	req.Have, req.Token = nil, ""
-	resp, err := c.post(ctx, h.poll, req.Source, pathProperties, req.body())
+	resp, err := c.post(ctx, h.properties, req.Source, pathProperties, req.body())
 	if err != nil {
 		return answer, err
 	}

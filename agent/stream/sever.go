@@ -15,8 +15,7 @@ func (c *Client) Sever(hostID string) {
 		return
 	}
 	h.end(c.refuse(hostID))
-	h.bulk.CloseIdleConnections()
-	h.poll.CloseIdleConnections()
+	h.closeIdle()
 }
 
 // refuse returns an error that wraps ErrDenied if the host must not be contacted, and otherwise nil.
