@@ -65,15 +65,38 @@ func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
 	defer cancel()
 	// An unmount does not end the writes of a program that has files open.
 	others.Go(func() { killed = units.OfHost().Kill(ctx, replica) })
+	doubt := false // the dataset may be mounted under another name
 	if t.Replica != "" && t.Engine == StorageZFS {
-		others.Go(func() { current = currentName(ctx, replica, t.Dataset) })
+		others.Go(func() {
+			current = currentName(ctx, replica, t.Dataset)
+			doubt = ctx.Err() != nil && len(zfs.MountedAt(t.Dataset)) == 0
+		})
 	}
 	severed := sever(clients, replica, t.Dataset)
 	others.Wait()
 	if t.Dataset = current; current == "" {
 		return errors.Join(severed, killed)
 	}
-	return errors.Join(severed, killed, fenceDataset(t), fenceNewcomers(t))
+	err := errors.Join(severed, killed, fenceDataset(t), fenceNewcomers(t))
+	if doubt {
+		err = errors.Join(err, fenceIfRenamed(t))
+	}
+	return err
+}
+
+// fenceIfRenamed gives a slow pool more time to tell the name of a replica's dataset, and fences it under a new one.
+func fenceIfRenamed(t lease.Target) error {
+	ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
+	defer cancel()
+	name := currentName(ctx, t.Replica, t.Dataset)
+	if name != "" && name != t.Dataset {
+		t.Dataset = name
+		return fenceDataset(t)
+	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("find out whether %s was renamed: %w", t.Dataset, ctx.Err())
+	}
+	return nil
 }
 
 // fenceNewcomers fences the datasets below a container that were about to become members. Their mark lets
