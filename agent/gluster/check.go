@@ -38,8 +38,8 @@ func Check(ctx context.Context) error {
 		return err
 	}
 	// From 5.9 to 6.5, handle_release of the GLUSTER library uses a handle that it has just cleared. So the
-	// server crashes when a file is deleted, or looked up twice. Versions 7 and 8 are not tested.
-	if err := checkVersion(ctx, "NFS-Ganesha 4 or 9 (5 and 6 crash on GlusterFS)", []int{4, 9}, getGanesha, "ganesha.nfsd", "-v"); err != nil {
+	// server crashes when a file is deleted, or looked up twice. The other versions are not tested.
+	if err := checkVersion(ctx, "NFS-Ganesha 4, 9 or 15 (5 and 6 crash on GlusterFS)", []int{4, 9, 15}, getGanesha, "ganesha.nfsd", "-v"); err != nil {
 		return err
 	}
 	if os.Geteuid() != 0 {

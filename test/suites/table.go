@@ -107,7 +107,7 @@ var needs = map[string]string{
 	"agent/divergent":         "zfs replicate kernel-divergence",
 	"agent/endpoint":          "agent addresses kernel-addresses servers-witness",
 	"agent/export":            "agent addresses kernel-exports kernel-6.1-exports servers-clients",
-	"agent/gluster":           "agent writable kernel-writable kernel-writable-9",
+	"agent/gluster":           "agent writable kernel-writable kernel-writable-new",
 	"agent/home":              "agent zfs replicate install kernel-tree-helpers",
 	"agent/inventory":         "agent replicate crashes chaos chaos-tree kernel-trees kernel-idle",
 	"agent/keys":              "agent kernel-encryption",
