@@ -127,6 +127,14 @@ bench-scale: build ## Real control-plane nodes with simulated hosts: HOSTS=1000 
 	go test -run '^$$' -bench Fleet -benchtime 1x -timeout 2h ./test/scale -args $(if $(HOSTS),-hosts $(HOSTS)) $(if $(REPLICAS),-replicas $(REPLICAS)) \
 	  $(if $(STRETCH),-stretch $(STRETCH))
 
+.PHONY: bench-pair
+bench-pair: build ## Two servers: a large tree on the embedded storage, and idle datasets on the kernel's ZFS. EARLIER=PROGRAM
+	go test -run '^$$' -bench Tree -benchtime 1x -timeout 1h ./test/scale
+	@test/install kernel
+	mkdir -p bin/pair && cp bin/tarn bin/pair && $(if $(EARLIER),cp $(EARLIER) bin/pair/earlier &&) go test -c -o bin/pair ./test/scale
+	TARN_VM_ICOUNT=1 test/vm/run -d bin/pair -t 10800 -m 6144 ./scale.test -test.run '^$$' -test.bench IdleDatasets -test.benchtime 1x \
+	  -tarn /work/tarn $(if $(EARLIER),-earlier /work/earlier) -rest 2m
+
 .PHONY: vet
 vet: ## go vet.
 	go vet ./...
