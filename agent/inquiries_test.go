@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,10 +14,10 @@ import (
 )
 
 func TestInquiriesAreAnsweredOnce(t *testing.T) {
-	asked := map[string]int{}
+	asked := map[string]*atomic.Int32{"a": {}, "b": {}} // several goroutines answer at once
 	ready := make(signal, 10)
 	q := newInquiries(func(_ context.Context, i *tarnv1.Inquiry) *tarnv1.InquiryAnswer {
-		asked[i.GetId()]++
+		asked[i.GetId()].Add(1)
 		return &tarnv1.InquiryAnswer{Id: i.GetId()}
 	}, ready)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -52,8 +53,8 @@ func TestInquiriesAreAnsweredOnce(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	if asked["a"] != 1 || asked["b"] != 1 {
-		t.Errorf("answered %v times", asked)
+	if a, b := asked["a"].Load(), asked["b"].Load(); a != 1 || b != 1 {
+		t.Errorf("answered %d and %d times", a, b)
 	}
 }
 
