@@ -153,16 +153,10 @@ func (t *trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, exclu
 
 // spare keeps the volumes below members, and the excluded datasets that are mounted elsewhere, as they are when the
 // group leaves this host.
-func (t *trees) spare(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset, volumes map[string]bool) (err error) {
-	names := maps.Clone(volumes)
-	for _, d := range excluded {
-		if d.Local(zfs.PropSpared)+d.Local(naming.MarkReplica) == "" && !t.inMember(d, group) {
-			names[d.Name] = true
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(names)) { // parents first
-		if t.cfg.Storage == StorageZFS {
-			err = errors.Join(err, unlessMissing(t.places.Do(ctx, place.Spare, place.Place{Dataset: name, Tree: group.GetGroupId()})))
+func (t *trees) spare(ctx context.Context, group *tarnv1.Assignment, uncopied []zfs.Dataset) (err error) {
+	for _, d := range uncopied { // parents first
+		if d.Local(zfs.PropSpared)+d.Local(naming.MarkPlace) == "" && t.cfg.Storage == StorageZFS && !t.inMember(d, group) {
+			err = errors.Join(err, unlessMissing(t.places.Do(ctx, place.Spare, place.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
 		}
 	}
 	return err

@@ -103,7 +103,7 @@ func (d *Departure) restoreOthers(ctx context.Context, pool string) error {
 	}
 	below := map[string]bool{}
 	for _, l := range d.Datasets {
-		below[l.Name] = l.Stays()
+		below[l.Name] = l.Stays() && !l.OfBackup()
 	}
 	for _, o := range list {
 		if inventory.WasFenced(o) {

@@ -15,6 +15,7 @@ import (
 	"tarn/agent/export"
 	"tarn/agent/home"
 	"tarn/agent/inventory"
+	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
@@ -122,15 +123,35 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if _, ok := e.cfg.pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
 	}
+	if q.GetOffsite() {
+		obstacle, err := e.secretsIn(ctx, q)
+		return &tarnv1.ManageFinding{Obstacle: obstacle}, err
+	}
 	foresee := e.foreseeDataset
 	if q.GetTree() != nil {
 		foresee = e.foreseeTree
 	}
 	found, err := foresee(ctx, q)
+	if at := found.GetPath(); err == nil && found.GetObstacle() != "" && !q.GetSecondary() && place.IsSystemPath(at) && !place.Allowable(at) {
+		found.FitsBackup = true
+	}
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
 		err = adoption.ForeseeHistory(ctx, e.storage, q, found)
 	}
 	return found, err
+}
+
+// secretsIn returns the obstacle of a backup that would send tarn's own keys off-site, or "".
+func (e *examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (string, error) {
+	p := place.Place{Dataset: q.GetDataset()}
+	if q.GetTree() != nil {
+		p.Tree = "preview"
+	}
+	err := e.places.Do(ctx, place.CheckSecrets, p)
+	if why, refused := errors.AsType[place.Refusal](err); refused {
+		return why.Error(), nil
+	}
+	return "", err
 }
 
 func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
@@ -141,10 +162,10 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
 	}
-	if err := e.checkAdoptable(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil {
+	if err := e.checkAdoptable(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil && !q.GetBackup() {
 		found.Obstacle = err.Error()
 	}
-	stays := found.GetInPlace() && !q.GetSecondary() && found.GetMountpoint() != ""
+	stays := found.GetInPlace() && !q.GetSecondary() && (found.GetMountpoint() != "" || q.GetBackup())
 	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
 		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, at) // best effort: the adoption itself checks again
 	}
@@ -195,7 +216,7 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	for _, guid := range q.GetCopyOf() {
 		if name := holders[guid]; name != "" {
 			return e.foreseeAdoption(ctx, &tarnv1.ManageQuestion{
-				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(), Tree: q.GetTree(), Keep: q.GetKeep(),
+				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(), Tree: q.GetTree(), Keep: q.GetKeep(), Backup: q.GetBackup(),
 			})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tarn/agent/home"
+	"tarn/agent/inventory"
 	"tarn/agent/keys"
 	"tarn/agent/lease"
 	"tarn/agent/offsite"
@@ -39,7 +40,7 @@ func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, expo
 	f.turns.Dir, f.turns.Size = cfg.PaceDir(), l.workers.groupSize
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	f.common = replicate.Config{
-		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
+		Base: cfg.Base, Engine: storage, Sender: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
 		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: openTargets(cfg),
 		Damage: p.damages.Of, Exports: exports, Publish: f.publish, Stopped: f.lease.stopped, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
@@ -79,6 +80,8 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c.AwaitParents, c.AwaitGroup = f.lease.workers.awaitParents, f.lease.workers.awaitGroup
 	c.Place, c.Lacks.MountProperties = f.lease.cfg.place(as), f.lease.cfg.Storage == StorageDir
 	switch {
+	case inventory.AssignedKind(as) != "":
+		c.Targets = nil // no program is bound to a backup
 	case as.GetRole() == tarnv1.Role_ROLE_DELETING:
 		c.Exports = f.mirrors.stopping(c.Exports)
 	case as.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE:

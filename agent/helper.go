@@ -211,7 +211,9 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 		errs = append(errs, unlessMissing(err))
 		for _, d := range list {
 			name, assignments := home.Assignments(d)
-			if id := inventory.PlacedBy(d, cfg.root(pool.Name)); id != "" {
+			if id, kind := inventory.HeldBy(d, cfg.root(pool.Name)), inventory.KindOf(d); id != "" && kind != "" {
+				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Tree: inventory.TreeOf(d), Kind: kind}, GUID: d.GUID, Volume: d.Volume}))
+			} else if id != "" {
 				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: inventory.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
 				errs = append(errs, places.PutRenamed(name, place.Record{Renaming: place.Taken, Found: d.Mountpoint, Original: assignments}, privsep.CheckPath))

@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/inventory"
 	"tarn/agent/lease"
 	"tarn/controlplane/client"
 	"tarn/metrics"
@@ -135,7 +136,7 @@ func (l *hostLease) follow(assignments []*tarnv1.Assignment) { l.Want(l.wanted(a
 func (l *hostLease) wanted(assignments []*tarnv1.Assignment) []lease.Share {
 	shares := make([]lease.Share, 0, len(assignments))
 	for _, as := range assignments {
-		needs := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && (as.GetMirror() == nil || as.GetExports().GetService() != nil)
+		needs := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && inventory.AssignedKind(as) == "" && (as.GetMirror() == nil || as.GetExports().GetService() != nil)
 		if _, here := l.cfg.pool(as.GetPool()); here && needs {
 			shares = append(shares, lease.Share{ShareID: as.GetShareId(), ReplicaID: as.GetReplicaId(), Epoch: as.GetEpoch(), Target: l.target(as)})
 		}

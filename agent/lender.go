@@ -101,7 +101,7 @@ func (l *lender) look(ctx context.Context) {
 	}
 }
 
-// find returns the lent dataset, which was last known as name, and its newest snapshot. It accepts only one of tarn's.
+// find returns the lent dataset, which was last known as name, and the last snapshot to send. It accepts only one of tarn's.
 func (l *lender) find(ctx context.Context, a *tarnv1.Assignment, name string) (zfs.Dataset, zfs.Version, error) {
 	guid := zfs.GUID(a.GetOffsite().GetLentGuid())
 	list, err := l.storage.Datasets(ctx, cmp.Or(name, a.GetPool()))
@@ -110,6 +110,13 @@ func (l *lender) find(ctx context.Context, a *tarnv1.Assignment, name string) (z
 		return zfs.Dataset{}, zfs.Version{}, cmp.Or(err, fmt.Errorf("pool %s no longer has the copy with the GUID %s", a.GetPool(), guid))
 	}
 	versions, err := l.storage.Versions(ctx, list[i].Name)
+	if until := zfs.GUID(a.GetOffsite().GetLentUntil()); until != 0 && err == nil {
+		last, kept := zfs.History(versions).Find(until)
+		if !kept {
+			err = fmt.Errorf("%s no longer has the state that was asked for: delete the new share, and recover another state", list[i].Name)
+		}
+		return list[i], last, err
+	}
 	return list[i], zfs.History(versions).Newest(), err
 }
 
@@ -121,6 +128,7 @@ func (l *lender) grant(peerHostID string) (stream.Grant, error) {
 		return stream.Grant{}, fmt.Errorf("host %s recovers nothing from replica %s yet: %w", peerHostID, a.GetReplicaId(), stream.ErrDenied)
 	}
 	g := stream.Grant{Dataset: d.Name, Epoch: a.GetEpoch(), Raw: d.Encrypted, Flags: inventory.FlagsOf(d), Replicas: []string{a.GetPeers()[i].GetReplicaId()}}
+	g.Until = zfs.GUID(a.GetOffsite().GetLentUntil())
 	g.Past = func(_ string, _ []zfs.GUID, versions zfs.History) map[zfs.GUID]bool {
 		all := map[zfs.GUID]bool{}
 		for _, v := range versions {

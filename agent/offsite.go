@@ -14,7 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/assigned"
+	"tarn/agent/inventory"
 	"tarn/agent/offsite"
+	"tarn/agent/place"
 	"tarn/controlplane/client"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -206,7 +208,10 @@ func (e *examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (ou
 	all, away, err := local.Copies(ctx)
 	out = &tarnv1.CopiesAnswer{AbsentPools: away}
 	for _, c := range all {
-		if m := c.Message(time.Duration(e.cfg.Offsite.Hold)); c.Divergent || e.workers.assignment(m.GetReplicaId()).GetRole() != tarnv1.Role_ROLE_ACTIVE {
+		if inventory.KindOf(c.Dataset) == place.Source {
+			continue
+		}
+		if m := c.Message(q, time.Duration(e.cfg.Offsite.Hold)); c.Divergent || e.workers.assignment(m.GetReplicaId()).GetRole() != tarnv1.Role_ROLE_ACTIVE {
 			out.Copies = append(out.Copies, m)
 		}
 	}

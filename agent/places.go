@@ -43,6 +43,7 @@ func (c Config) placeConfig(storage Storage) place.Config {
 	}
 	return place.Config{
 		Dir: c.rootDir(), Engine: storage, Bases: bases, NoPaths: c.Storage == StorageDir,
+		Secrets:      []string{c.PKIDir, c.Encryption.KeyDir, c.DataDir, "/etc/tarn", "/var/lib/tarn"}, // the last two are the package's, with a node's keys
 		Unprivileged: unprivileged, OnlyAllowed: unprivileged && !c.Helper.Adopt,
 		Unsealed: func(dir string, err error) {
 			cmp.Or(c.Logger, slog.Default()).Warn("programs can write into the directory while its share is not mounted", "path", dir, "err", err)
@@ -110,6 +111,21 @@ func Hand(ctx context.Context, cfg Config, dataset string, tree bool) (takeBack 
 		return takeBack, err
 	}
 	return func() error { return place.Disallow(cfg.rootDir(), dataset, tree) }, nil
+}
+
+// AllowBackup records root's consent to a backup of a dataset or a tree. takeBack restores the former consent.
+func AllowBackup(cfg Config, dataset string, tree, withKeys bool) (takeBack func() error, err error) {
+	pool, _, _ := strings.Cut(dataset, "/")
+	if _, ok := cfg.pool(pool); !ok {
+		return func() error { return nil }, fmt.Errorf("%s is on no pool that this host uses: `tarn setup --pool %s` adds it", dataset, pool)
+	}
+	set := func(c place.Consent) (place.Consent, error) { return place.SetConsent(cfg.rootDir(), dataset, tree, c) }
+	former, err := set(map[bool]place.Consent{false: place.Backup, true: place.BackupWithKeys}[withKeys])
+	takeBack = func() error { _, err := set(former); return err }
+	if former == place.BackupWithKeys { // a repeated command does not narrow it
+		err = takeBack()
+	}
+	return takeBack, err
 }
 
 // HandNewTree is AllowDataset for a tree that a recovery makes. Root has to allow a directory of the system by itself.

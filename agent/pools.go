@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/cadence"
 	"tarn/agent/inventory"
+	"tarn/agent/place"
 	"tarn/agent/pools"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
@@ -71,6 +72,9 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err erro
 	}}
 	p.cadences[pool], err = cadence.New(cadence.Config{
 		Engine: storage, Inventory: seen, Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool), CheapCalls: cfg.Storage == StorageDir,
+		Flush: func(ctx context.Context) error {
+			return p.orphans.Places.Do(ctx, place.Flush, place.Place{Dataset: pool})
+		},
 	})
 	return err
 }

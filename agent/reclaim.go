@@ -34,7 +34,8 @@ func PlanReclaim(ctx context.Context, cfg Config, pool, former string) (all []Re
 			if err != nil {
 				return err
 			}
-			placed := recorded == d.Name || recorded == former+strings.TrimPrefix(d.Name, pool)
+			source := d.User[naming.MarkSource].Source == zfs.SourceReceived && place.WasSource(cfg.rootDir(), mark.Value, former+strings.TrimPrefix(d.Name, pool), d.Name)
+			placed := source || recorded == d.Name || recorded == former+strings.TrimPrefix(d.Name, pool)
 			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.root(pool)+"/") {
 				continue
 			}

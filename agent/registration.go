@@ -98,14 +98,14 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 	able, err := s.Capabilities(ctx)
 	if err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
-		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true", inPlaceFeature: "true"}
+		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true", inPlaceFeature: "true", backupFeature: "true"}
 	}
 	all := map[string]string{"storage_engine": able.Engine, "storage_version": able.Version}
 	for name, on := range map[string]bool{
 		"zfs_resume": able.Resume, "zfs_bookmarks": able.Bookmarks, "zfs_written": able.Written,
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
-		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true,
+		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -128,6 +128,9 @@ const treePastFeature = "tree_past"
 
 // recoveryFeature is the capability to list copies, to lend them, and to keep all states that a recovery brings.
 const recoveryFeature = "recovery"
+
+// backupFeature is the capability that share types with tarn:backup=on require.
+const backupFeature = extraspec.BackupKey
 
 // encryptionFeature is the capability that share types with tarn:encryption=on require.
 const encryptionFeature = extraspec.EncryptionKey

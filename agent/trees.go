@@ -13,7 +13,6 @@ import (
 
 	"tarn/agent/home"
 	"tarn/agent/inventory"
-	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/tree"
 	"tarn/internal/loop"
@@ -94,6 +93,7 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 		return nil
 	}
 	in := t.input(cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree())
+	in.Backup = inventory.AssignedKind(group) != ""
 	state := []string{fmt.Sprintf("%p %d %s %s", worker, report.GetObservedEpoch(), report.GetDemoteAck().GetOpId(), group.GetPreparingOpId())}
 	for _, as := range all {
 		if as.GetGroupId() == group.GetGroupId() && as.GetMemberName() != "" && as.GetPool() == group.GetPool() {
@@ -106,12 +106,13 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if last := t.last[id]; last.state == now && begun.Before(last.due) {
 		return nil
 	}
-	if since := arrival(group); since.GetEpoch() > 1 {
+	if since := arrival(group); since.GetEpoch() > 1 && !in.Backup {
 		in.Predates = t.createdBefore(ctx, since.GetAt().GetSeconds())
 	}
-	excluded, volumes := []zfs.Dataset{}, map[string]bool{}
-	in.Excluded, in.HasFiles = func(d zfs.Dataset) { excluded = append(excluded, d) }, t.hasFiles(ctx, in.Base)
-	in.Unspared = func(name string) { volumes[name] = true }
+	var uncopied []zfs.Dataset
+	if !in.Backup { // the datasets of a backup stay as they are
+		in.Uncopied, in.HasFiles = func(d zfs.Dataset) { uncopied = append(uncopied, d) }, t.hasFiles(ctx, in.Base)
+	}
 	survey, unseen, err := t.survey(ctx, in, t.last[id].state == now)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
 		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch(), group.GetPreparingOpId())
@@ -125,9 +126,9 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if len(survey.GetContainers()) > 0 {
 		t.addProperties(ctx, in.Root, survey)
 	}
-	err = t.spare(ctx, group, excluded, volumes) // before the survey lets a promotion go on
+	err = t.spare(ctx, group, uncopied) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
-	return errors.Join(err, t.deferMounts(ctx, group, excluded))
+	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
 }
 
 // arrival returns the entry of the lineage since which a replica has been the owner.
@@ -197,21 +198,19 @@ func (t *trees) poolOf(dataset string) *inventory.Pool {
 func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey *tarnv1.TreeSurvey, unseen []string, err error) {
 	pool := t.poolOf(in.Root)
 	var seen *inventory.View
-	maxAge := inventory.Fresh
 	if routine {
-		maxAge = surveyEvery / 2
-		seen, err = pool.Datasets(ctx, maxAge, in.Root)
+		seen, err = pool.Datasets(ctx, surveyEvery/2, in.Root)
 	} else {
 		seen, err = pool.Only(ctx, in.Root)
 	}
 	if err == nil && seen.Named(in.Root) == nil {
 		err = fmt.Errorf("%s: %w", in.Root, zfs.ErrNotExist)
 	}
-	if in.Datasets = seen.Tree(in.Root); err == nil {
-		in.Volumes, err = volumesOf(ctx, pool, maxAge, in)
-	}
 	if err != nil {
 		return nil, nil, err
+	}
+	if in.Datasets = seen.Tree(in.Root); in.Backup {
+		in.Others = t.others(in)
 	}
 	if survey, unseen = tree.Survey(in); len(unseen) > 0 {
 		if seen, err = pool.Whole(ctx); err != nil {
@@ -220,27 +219,28 @@ func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey
 		in.Datasets = seen.All
 		survey, unseen = tree.Survey(in)
 	}
-	if len(survey.GetFound()) > 0 {
+	if len(survey.GetFound()) > 0 && !in.Backup {
 		in.Properties, err = pool.Exports(ctx, in.Root)
 		survey, unseen = tree.Survey(in)
 	}
 	return survey, unseen, err
 }
 
-func volumesOf(ctx context.Context, pool *inventory.Pool, maxAge time.Duration, in tree.Input) (all []tree.Volume, err error) {
-	listed, err := pool.Volumes(ctx, maxAge, in.Root)
-	for _, name := range slices.Sorted(maps.Keys(listed)) {
-		if props := listed[name]; strings.HasPrefix(name, in.Root+"/") && !strings.HasPrefix(name, in.Base+"/") {
-			all = append(all, tree.Volume{Name: name, Exclude: props[naming.Exclude].Value, Spared: props[zfs.PropSpared].Source == zfs.SourceLocal})
+// others returns tree.Input.Others. It is read after the listing, so that it has each replica whose dataset is listed.
+func (t *trees) others(in tree.Input) map[string]bool {
+	names := map[string]bool{}
+	for _, as := range t.workers.assignments() {
+		if _, member := in.Members[as.GetReplicaId()]; !member {
+			names[cmp.Or(as.GetContainer(), as.GetDataset())] = true
 		}
 	}
-	return all, err
+	return names
 }
 
 // foreseeTree previews the adoption of a tree, or of the root of its copy.
 func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	root, err := e.storage.Dataset(ctx, q.GetDataset())
-	container := q.GetTree().GetContainer() || !q.GetSecondary() && err == nil && inventory.IsContainer(root)
+	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root)
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
 	if !container {
 		found, err = e.foreseeDataset(ctx, q)
@@ -254,7 +254,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	}
 	if found.Tree = new(tarnv1.TreeSurvey); found.GetObstacle() == "" {
 		in := e.trees.input(root.Name, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
-		in.HasFiles = (&trees{storage: e.storage, walked: map[zfs.GUID]walk{}}).hasFiles(ctx, in.Base)
+		in.Backup, in.HasFiles = q.GetBackup(), (&trees{storage: e.storage, walked: map[zfs.GUID]walk{}}).hasFiles(ctx, in.Base)
 		found.Tree, _, err = e.trees.survey(ctx, in, false)
 	}
 	return found, err

@@ -56,6 +56,8 @@ type workers struct {
 	log     *slog.Logger
 	// regrouped says that the assignments, or the report of a group's share, have changed.
 	regrouped signal
+	// reassigned says that the assignments have changed.
+	reassigned signal
 
 	revision atomic.Uint64 // revision of the applied assignments; 0 before the first
 
@@ -68,7 +70,7 @@ type workers struct {
 
 func newWorkers(cfg Config) *workers {
 	return &workers{
-		cfg: cfg, changed: make(signal, 1), regrouped: make(signal, 1), log: cfg.Logger, units: map[string]*unit{}, leaving: map[string][]*unit{},
+		cfg: cfg, changed: make(signal, 1), regrouped: make(signal, 1), reassigned: make(signal, 1), log: cfg.Logger, units: map[string]*unit{}, leaving: map[string][]*unit{},
 	}
 }
 
@@ -126,6 +128,7 @@ func (w *workers) apply(change assigned.Change) {
 	}
 	w.revision.Store(change.Revision)
 	w.regrouped.send()
+	w.reassigned.send()
 	w.changed.send()
 }
 

@@ -94,7 +94,10 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 	}
 	for r := range tx.s.ReplicasOnHost(h.GetId()) {
 		other, _ := tx.s.Share(r.GetShareId())
-		if name := TreeRoot(r); other.GetTree() != nil && Cloned(other) == Cloned(s) && (name == root || isBelow(name, root) || isBelow(root, name)) {
+		name := TreeRoot(r)
+		// The source of a backup leaves out the other shares below it.
+		overlaps := name == root || isBelow(name, root) && !(IsBackup(s) && s.GetFencing() == nil) || isBelow(root, name) && !IsSource(other, r)
+		if other.GetTree() != nil && Cloned(other) == Cloned(s) && overlaps {
 			return refuse(FailedPrecondition, "dataset", "the tree %s overlaps %s of host %s, which is group %q", root, name, h.GetName(), other.GetName())
 		}
 	}

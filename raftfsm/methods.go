@@ -128,6 +128,26 @@ var methods = map[Method]kinds{
 	"DeleteLock":       {it, it, it, it},
 }
 
+const (
+	neverMoves = "is a backup, which never moves; `tarn recover SHARE --from HOST` brings its data back as new datasets"
+	asItIs     = "is a backup, whose datasets are managed with zfs; `tarn share unmanage SHARE` ends it"
+	notServed  = "is a backup, which has no clients; `tarn share create NAME --from MEMBER --at TIME` makes a share of one of its file systems"
+)
+
+// backupRefusals has the methods that a backup refuses, whichever other kind it is. SHARE stands for its id, and HOST for
+// a host with a copy. MEMBER stands for the id, too, except for a group.
+var backupRefusals = map[Method]string{
+	"PromoteReplica":             neverMoves,
+	"PromoteReplica last_resort": neverMoves,
+	"PreviewPromotion":           neverMoves,
+	"RecoverReplica":             neverMoves,
+	"RevertShare":                "is a backup, whose source tarn never changes; `tarn recover SHARE --from HOST --at TIME` brings an earlier state back beside it",
+	"CreateShare":                notServed,
+	"AllowAccess":                notServed,
+	"ExtendShare":                asItIs,
+	"SoftDeleteShare":            asItIs,
+}
+
 // reachOf looks a method up for a share. A member that has outlived its group stands for that.
 func (s *state) reachOf(method Method, share *tarnv1.Share) reach {
 	row := methods[method]
@@ -144,6 +164,13 @@ func (s *state) reachOf(method Method, share *tarnv1.Share) reach {
 
 // CheckMethod returns the refusal of a method that this kind of share cannot take, or nil. field is the request's.
 func (s *state) CheckMethod(method Method, field string, share *tarnv1.Share) *Error {
+	if text := backupRefusals[method]; text != "" && IsBackup(share) {
+		words := []string{"SHARE", share.GetId(), "HOST", s.CopyHost(share)}
+		if share.GetTree() == nil {
+			words = append(words, "MEMBER", share.GetId())
+		}
+		return refuse(FailedPrecondition, field, "share %q %s", share.GetName(), strings.NewReplacer(words...).Replace(text))
+	}
 	switch text := s.reachOf(method, share).refusal; {
 	case text == "":
 		return nil
@@ -154,7 +181,7 @@ func (s *state) CheckMethod(method Method, field string, share *tarnv1.Share) *E
 	}
 }
 
-// methodOf returns the row of a command on a share of a group.
+// methodOf returns the row of a command on a backup, or on a share of a group.
 func methodOf(share *tarnv1.Share, args proto.Message) Method {
 	switch c := args.(type) {
 	case *raftv1.PromoteReplica:

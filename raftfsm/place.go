@@ -25,7 +25,8 @@ func usesPlace(cmd *raftv1.Command) bool {
 }
 
 // datasetOf returns Replica.dataset for a new replica of s on host h. A copy has the owner's name below
-// its own pool, unless it is named or exists. An agent that is not upgraded yet keeps it below its base.
+// its own pool, unless it is named or exists. That of a whole pool is POOL/HOST/POOL.
+// An agent that is not upgraded yet keeps it below its base.
 func (tx *txn) datasetOf(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) string {
 	owner, _ := tx.s.Replica(s.GetFencing().GetOwnerReplicaId())
 	_, below, named := strings.Cut(owner.GetDataset(), "/")
@@ -34,6 +35,9 @@ func (tx *txn) datasetOf(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 		return ""
 	case asked.GetManagedFrom() != "":
 		return asked.GetManagedFrom()
+	case asked.GetDataset() == "" && !named && IsBackup(s):
+		source, _ := tx.s.Host(owner.GetHostId())
+		return asked.GetPool() + "/" + source.GetName() + "/" + owner.GetPool()
 	case asked.GetDataset() != "" || !named:
 		return asked.GetDataset()
 	}
@@ -48,7 +52,7 @@ func (tx *txn) checkPlace(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		return refuse(FailedPrecondition, "dataset", "is for shares in place, as `tarn replicate` makes them")
 	case asked.GetDataset() != "" && name != asked.GetDataset():
 		return refuse(FailedPrecondition, "dataset", "the agent of host %s cannot name its datasets yet; upgrade it", h.GetName())
-	case name != "" && !isBelow(name, asked.GetPool()):
+	case name != "" && !isBelow(name, asked.GetPool()) && !isWholePool(asked, s):
 		return refuse(InvalidArgument, "dataset", "%q is no dataset below pool %q", name, asked.GetPool())
 	case name == "" && asked.GetManagedFrom() == "":
 		return nil
@@ -60,6 +64,11 @@ func (tx *txn) checkPlace(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		}
 	}
 	return nil
+}
+
+// isWholePool reports whether asked is the source of a new backup, s, and is the root of its pool.
+func isWholePool(asked *tarnv1.Replica, s *tarnv1.Share) bool {
+	return IsBackup(s) && s.GetFencing() == nil && asked.GetManagedFrom() == asked.GetPool()
 }
 
 func isBelow(dataset, pool string) bool {

@@ -105,7 +105,7 @@ func isEncrypted(s *tarnv1.Share) bool { return extraspec.Encrypted(s.GetExtraSp
 func followSpecs(m, group *tarnv1.Share, encrypted bool) {
 	m.ExtraSpecs, m.ReplicationType, m.Rpo = maps.Clone(group.GetExtraSpecs()), group.GetReplicationType(), group.GetRpo()
 	m.SnapshotSupport, m.RevertToSnapshotSupport = group.GetSnapshotSupport(), group.GetRevertToSnapshotSupport()
-	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && !encrypted
+	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && (!encrypted || IsBackup(group))
 	m.AccessRevision = max(m.GetAccessRevision(), group.GetAccessRevision())
 	for _, key := range []string{extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey} {
 		delete(m.ExtraSpecs, key)
@@ -115,7 +115,10 @@ func followSpecs(m, group *tarnv1.Share, encrypted bool) {
 		delete(m.ExtraSpecs, extraspec.AddressPoolKey)
 	}
 	if encrypted {
-		m.ExtraSpecs[extraspec.EncryptionKey], m.ExtraSpecs[extraspec.FromSnapshotKey] = "true", "false"
+		m.ExtraSpecs[extraspec.EncryptionKey] = "true"
+	}
+	if encrypted && !IsBackup(group) {
+		m.ExtraSpecs[extraspec.FromSnapshotKey] = "false"
 	}
 }
 

@@ -83,7 +83,7 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 		return missing("from_share_id", "share", s.GetOrigin().GetShareId())
 	}
 	samePool := func(o *tarnv1.Replica) bool {
-		return o.GetHostId() == r.GetHostId() && o.GetPool() == r.GetPool() && !isLeaving(o.GetStatus())
+		return o.GetHostId() == r.GetHostId() && o.GetPool() == r.GetPool() && !isLeaving(o.GetStatus()) && !IsSource(source, o)
 	}
 	switch {
 	case s.GetSnapshotId() != "" || s.GetOrigin().GetGuid() == 0:

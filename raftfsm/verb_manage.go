@@ -2,7 +2,6 @@ package raftfsm
 
 import (
 	"slices"
-	"strings"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -32,12 +31,12 @@ func isLeaving(st tarnv1.Status) bool {
 
 // checkManaged refuses to adopt a dataset that another replica is adopting or releasing. After an
 // adoption the dataset has another name, and its former name may be reused.
-func (tx *txn) checkManaged(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
+func (tx *txn) checkManaged(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) *Error {
 	from := asked.GetManagedFrom()
 	if from == "" {
 		return nil
 	}
-	if pool, path, ok := strings.Cut(from, "/"); !ok || pool != asked.GetPool() || path == "" {
+	if !isBelow(from, asked.GetPool()) && !isWholePool(asked, s) {
 		return refuse(InvalidArgument, "managed_from", "%q is no dataset below pool %q", from, asked.GetPool())
 	}
 	for r := range tx.s.ReplicasOnHost(h.GetId()) {

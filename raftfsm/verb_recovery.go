@@ -43,8 +43,11 @@ func (tx *txn) beginRecovery(c *raftv1.BeginRecovery) (*tarnv1.Replica, *Error) 
 	if !IsOffsite(from) && !Lends(from) || !HasData(from) || IsMember(s) {
 		return nil, refuse(FailedPrecondition, "id", "is no complete off-site replica of a share or of a whole group")
 	}
+	if IsBackup(s) && !Lends(from) {
+		return nil, tx.s.CheckMethod("RecoverReplica", "id", s)
+	}
 	host, _, err := tx.placement(&tarnv1.Replica{HostId: c.GetHostId(), Pool: c.GetPool()})
-	if err != nil {
+	if err = cmp.Or(err, checkBackupHost(s, host)); err != nil {
 		return nil, err
 	}
 	if c.GetWholeHistory() {
@@ -156,6 +159,7 @@ func (tx *txn) endRecovery(c *raftv1.EndRecovery) *Error {
 }
 
 // finishRecovery starts the first epoch of a recovered share. If its goal is an earlier state than head, a revert follows.
+// A backup ends instead, and leaves its dataset with all states.
 func (tx *txn) finishRecovery(s *tarnv1.Share, head uint64) {
 	goal := s.GetFencing().GetRecoveryGoal()
 	source, _ := tx.s.Replica(s.GetFencing().GetRecoveringFrom())
@@ -171,6 +175,9 @@ func (tx *txn) finishRecovery(s *tarnv1.Share, head uint64) {
 	if goal != nil {
 		until := timestamppb.New(tx.now.AsTime().Add(RecoveredFor))
 		owner.FormerKeeps = append(owner.FormerKeeps, &tarnv1.FormerKeep{Keep: extraspec.KeepNone, KeptEarlier: true, Recovered: true, Until: until})
+	}
+	if IsBackup(s) {
+		owner.Status, owner.Keep = tarnv1.Status_STATUS_UNMANAGE_STARTING, extraspec.KeepAll
 	}
 	tx.putReplica(owner)
 	for _, i := range slices.Collect(tx.s.instancesOn(owner.GetId())) {

@@ -54,7 +54,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := tx.checkReplicaPool(s, host, pool); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(checkOffsite(asked, host), tx.checkManaged(asked, host), tx.checkPlace(asked, s, host), tx.checkTree(asked, s, host)); err != nil {
+	if err := cmp.Or(checkOffsite(asked, host), checkBackupHost(s, host), tx.checkManaged(asked, s, host), tx.checkPlace(asked, s, host), tx.checkTree(asked, s, host)); err != nil {
 		return nil, err
 	}
 	if err := tx.checkMetadataFits(nil, asked.GetMetadata()); err != nil {

@@ -36,7 +36,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(tx.checkManaged(replica, host), tx.checkPlace(replica, share, host), tx.checkTree(replica, share, host)); err != nil {
+	if err := cmp.Or(checkNewBackup(share, replica, host), tx.checkManaged(replica, share, host), tx.checkPlace(replica, share, host), tx.checkTree(replica, share, host)); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(tx.checkCloneSource(share, host, pool), tx.startMirror(share, replica), tx.checkOrigin(share, replica)); err != nil {
@@ -135,6 +135,8 @@ func (tx *txn) checkCloneSource(s *tarnv1.Share, h *tarnv1.Host, p *tarnv1.Pool)
 	}
 	source, _ := tx.s.Share(snap.GetShareId())
 	switch {
+	case IsBackup(source):
+		return tx.s.CheckMethod("CreateShare", "snapshot_id", source)
 	case !source.GetCreateShareFromSnapshotSupport():
 		return refuse(FailedPrecondition, "snapshot_id", "%sshare %s has no create_share_from_snapshot_support", tx.wording("", "the type of "), source.GetId())
 	case isReverting(source):

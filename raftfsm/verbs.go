@@ -131,7 +131,7 @@ func (tx *txn) apply(cmd *raftv1.Command) (proto.Message, *Error) {
 	}
 	tx.cmd, tx.actor = cmd, cmd.GetActor()
 	share, replica := tx.s.addressee(args)
-	if share.GetGroupId() == "" {
+	if share.GetGroupId() == "" && !IsBackup(share) {
 		return v.apply(tx, args)
 	}
 	method := methodOf(share, args)

@@ -37,9 +37,9 @@ const (
 	// reverts, clones, containers and worst loss of groups. A group's snapshot
 	// no longer waits for a member that has left, and a writable share keeps its replicas until a replacement runs.
 	Version9 = 9
-	// Version10 adds retention policies with weeks, months and years, and recoveries that follow the copy. A replica that
-	// may be away records its pool's GUID and the snapshots that it has to remove, and may take up an orphan. An adopted
-	// share records the copy that it is to get.
+	// Version10 adds backups, retention policies with weeks, months and years, and recoveries that follow the copy. A
+	// replica that may be away records its pool's GUID and the snapshots that it has to remove, and may take up an orphan.
+	// An adopted share records the copy that it is to get.
 	Version10 = 10
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version10
@@ -60,7 +60,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if slices.ContainsFunc(policiesOf(cmd), extraspec.UsesCalendar) || usesCopiesOf10(cmd) {
+	if slices.ContainsFunc(policiesOf(cmd), extraspec.UsesCalendar) || usesCopiesOf10(cmd) || usesBackup(cmd) {
 		return Version10
 	}
 	if share := cmd.GetCreateShare().GetShare(); usesOffsite(cmd) || share.GetTree() != nil && (WantsAddress(share) || Cloned(share)) ||

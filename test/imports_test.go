@@ -66,15 +66,15 @@ var arrows = map[string][]string{
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
-	"agent/offsite":               {"agent/inventory", "agent/home", "agent/naming", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/offsite":               {"agent/inventory", "agent/home", "agent/naming", "agent/place", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/home":                  {"agent/inventory", "agent/naming", "agent/place", "zfs"},
 	"agent/place":                 {"agent/naming", "zfs"},
 	"agent/units":                 {"zfs"},
 	"agent/tree":                  {"agent/inventory", "agent/naming", "agent/place", "zfs", "proto/tarn/v1"},
 	"agent/pools":                 {"agent/inventory", "agent/naming", "agent/home", "agent/place", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
-	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/place", "agent/units", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
+	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/naming", "agent/place", "agent/units", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/inventory", "agent/catalog", "agent/naming", "agent/stream", "zfs"},
-	"agent/inventory":             {"agent/catalog", "agent/naming", "agent/properties", "zfs", "proto/tarn/v1"},
+	"agent/inventory":             {"agent/catalog", "agent/naming", "agent/place", "agent/properties", "zfs", "proto/tarn/v1"},
 	"agent/adoption":              {"agent/home", "agent/inventory", "agent/naming", "agent/place", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/divergent":             {"agent/home", "agent/inventory", "agent/naming", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/catalog":               {"agent/naming", "zfs"},

@@ -15,20 +15,27 @@ import (
 var shownProperties = []string{
 	"guid", "createtxg", "", // written or unique
 	"mounted", PropMountpoint, PropCanMount, PropReadOnly, "origin", "used", "usedbysnapshots", "referenced", "available", PropQuota, PropRefQuota,
+	"type", "refreservation",
 }
 
 // settable are the native properties that the engine may set, in addition to the replicated ones in
 // travelling.
 var settable = []string{
 	PropQuota, PropReadOnly, PropCanMount, PropMountpoint, PropOverlay, PropZoned, PropRefQuota, "reservation", "refreservation",
-	"sharenfs", "sharesmb", PropSetuid, PropDevices, PropEncryption, PropKeyFormat, PropKeyLocation,
+	"sharenfs", "sharesmb", PropSetuid, PropDevices, PropEncryption, PropKeyFormat, PropKeyLocation, PropVolMode,
 }
+
+// ofFilesystems are those of the settable properties that ZFS refuses for a volume.
+var ofFilesystems = []string{PropQuota, PropRefQuota, PropCanMount, PropMountpoint, PropOverlay, PropZoned, PropShareNFS, PropShareSMB, PropSetuid, PropDevices}
 
 // options validates properties and formats them as name=value arguments. Native properties come first,
 // so that a dataset has its mount settings before it gets the user properties that mark its role.
 func (h *Host) options(op, object string, props map[string]string) ([]string, error) {
 	var natives, marks []string
 	for name, value := range props {
+		if props[PropVolMode] != "" && slices.Contains(ofFilesystems, name) {
+			continue
+		}
 		if _, travels := travelling[name]; travels || slices.Contains(settable, name) {
 			if value == "" || strings.ContainsAny(value, "\x00\n") {
 				return nil, &Error{Op: op, Object: object, Class: ErrInvalid, Text: fmt.Sprintf("property %s=%q", name, value)}
@@ -103,7 +110,7 @@ func withNoauto(props map[string]string) map[string]string {
 	return with
 }
 
-// Dataset returns the state of one filesystem.
+// Dataset returns the state of one filesystem or volume.
 func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) {
 	defer h.cfg.Meter.Time(&ctx, "get", &err)()
 	list, err := h.describe(ctx, scope{roots: []string{name}})
@@ -111,13 +118,12 @@ func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) 
 		return Dataset{}, err
 	}
 	if len(list) != 1 || list[0].Name != name {
-		return Dataset{}, &Error{Op: "get", Object: name, Class: ErrNotExist, Text: "not a filesystem"}
+		return Dataset{}, &Error{Op: "get", Object: name, Class: ErrNotExist, Text: "neither a filesystem nor a volume"}
 	}
 	return list[0], nil
 }
 
-// Datasets returns root and all filesystems below it, sorted by name, in one process (two on
-// zfs-fuse). Volumes are omitted.
+// Datasets returns root and all datasets below it, sorted by name, in one process (two on zfs-fuse).
 func (h *Host) Datasets(ctx context.Context, root string) (_ []Dataset, err error) {
 	defer h.cfg.Meter.Time(&ctx, "list", &err)()
 	return h.describe(ctx, scope{roots: []string{root}, below: true})
@@ -129,17 +135,16 @@ func (h *Host) DatasetsOf(ctx context.Context, roots []string) (_ []Dataset, err
 	return h.describe(ctx, scope{roots: roots, below: true, optional: true})
 }
 
-// Each is Dataset for several filesystems of one pool, sorted by name. It leaves out those that are missing.
+// Each is Dataset for several datasets of one pool, sorted by name. It leaves out those that are missing.
 func (h *Host) Each(ctx context.Context, names []string) (_ []Dataset, err error) {
 	defer h.cfg.Meter.Time(&ctx, "get", &err)()
 	return h.describe(ctx, scope{roots: names, optional: true})
 }
 
-// scope selects the filesystems of a listing: the roots, and with below all under them. optional roots may be missing.
+// scope selects the datasets of a listing: the roots, and with below all under them. optional roots may be missing.
 type scope struct {
 	roots           []string
 	below, optional bool
-	volumes         bool // in place of filesystems
 }
 
 func (h *Host) describe(ctx context.Context, s scope) ([]Dataset, error) {
@@ -194,11 +199,11 @@ func (h *Host) runListing(ctx context.Context, verb string, s scope, args ...str
 	return string(out), nil
 }
 
-// excuses reports whether a listing failed only for datasets that may be missing: optional roots, which may also be
-// volumes, and datasets below the roots that were destroyed or renamed while it ran.
+// excuses reports whether a listing failed only for datasets that may be missing: optional roots, and
+// datasets below the roots that were destroyed or renamed while it ran.
 func (s scope) excuses(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Class != ErrNotExist && e.Class != ErrInvalid {
+	if !ok || e.Class != ErrNotExist {
 		return false
 	}
 	text := e.Text
@@ -208,27 +213,23 @@ func (s scope) excuses(err error) bool {
 	for line := range strings.Lines(text) {
 		missing := strings.Contains(line, "does not exist")
 		vanished := missing && s.below && strings.Contains(line, "'"+s.roots[0]+"/")
-		if !vanished && !(s.optional && (missing || strings.Contains(line, "not applicable to datasets of this type"))) {
+		if !vanished && !(s.optional && missing) {
 			return false
 		}
 	}
 	return text != ""
 }
 
-// targets returns the arguments of zfs get that select a scope. It uses -r -t filesystem where supported. zfs-fuse
+// targets returns the arguments of zfs get that select a scope. It uses -r and -t where supported. zfs-fuse
 // would include every snapshot, so there the names come from zfs list.
 func (h *Host) targets(ctx context.Context, s scope) (flags, names []string, err error) {
 	switch err := h.allow(ctx, "get", s.roots...); {
 	case err != nil || !s.below && !h.build.getTypes:
 		return nil, s.roots, err
-	case s.volumes && h.isFuse(): // it has none
-		return nil, nil, nil
-	case s.volumes:
-		return []string{"-t", "volume", "-r"}, s.roots, nil
 	case !s.below:
-		return []string{"-t", "filesystem"}, s.roots, nil
+		return []string{"-t", "filesystem,volume"}, s.roots, nil
 	case h.build.getTypes:
-		return []string{"-t", "filesystem", "-r"}, s.roots, nil
+		return []string{"-t", "filesystem,volume", "-r"}, s.roots, nil
 	}
 	out, err := h.runListing(ctx, "list", s, append([]string{"-H", "-r", "-t", "filesystem", "-o", "name"}, s.roots...)...)
 	return nil, datasetNames(out), err

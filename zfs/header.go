@@ -2,6 +2,7 @@ package zfs
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -19,9 +20,9 @@ type StreamHeader struct {
 	ToName   string
 	Flags    StreamFlags
 	Resuming bool // the stream resumes an interrupted one
+	Volume   bool
 	compound bool // carries properties and perhaps many datasets (send -R, -p)
 	clone    bool // becomes a clone of whatever local snapshot has FromGUID
-	volume   bool
 	payload  bool // an nvlist follows the record
 	features uint64
 }
@@ -70,13 +71,13 @@ func ParseStreamHeader(head []byte) (StreamHeader, error) {
 		},
 		Resuming: features&featureResuming != 0,
 		compound: info&3 == streamCompound, clone: order.Uint32(head[36:])&streamFlagClone != 0,
-		volume: kind == streamVolume, payload: order.Uint32(head[4:]) != 0, features: features,
+		Volume: kind == streamVolume, payload: order.Uint32(head[4:]) != 0, features: features,
 	}
 	name, _, terminated := bytes.Cut(head[56:StreamHeadSize], []byte{0})
 	if h.payload && features&(featureResuming|featureRaw|featureRedacted) == 0 && !h.compound {
 		return StreamHeader{}, fmt.Errorf("%w: a payload without a reason", errHead)
 	}
-	if h.ToName = string(name); !terminated || info&3 != streamSub && !h.compound || kind != streamFilesystem && !h.volume && !h.compound {
+	if h.ToName = string(name); !terminated || info&3 != streamSub && !h.compound || kind != streamFilesystem && !h.Volume && !h.compound {
 		return StreamHeader{}, fmt.Errorf("%w: kind %d of dataset type %d", errHead, info&3, kind)
 	}
 	return h, nil
@@ -84,16 +85,16 @@ func ParseStreamHeader(head []byte) (StreamHeader, error) {
 
 // checkAllowed rejects a stream that does more than create one snapshot of one filesystem: one with
 // properties (which could mount over the host's files or export them), several datasets, a clone of
-// local data that are not the sender's, or a volume. It also checks the expected GUID, unless want is
-// 0, and the raw flag.
-func (h StreamHeader) checkAllowed(want GUID, raw bool) error {
+// local data that are not the sender's, or a volume unless volumes is set. It also checks the expected GUID,
+// unless want is 0, and the raw flag.
+func (h StreamHeader) checkAllowed(want GUID, raw, volumes bool) error {
 	switch {
 	case h.compound:
 		return errors.New("it carries properties or several datasets")
 	case h.clone:
 		return errors.New("it asks to become a clone of other data on this host")
-	case h.volume:
-		return errors.New("it is of a volume; tarn replicates filesystems")
+	case h.Volume && !volumes:
+		return errors.New("it is of a volume, which only a backup can have")
 	case h.features&featureDedup != 0 || h.features&featureRedacted != 0 || h.features&featureHolds != 0:
 		return errors.New("it is deduplicated, redacted or carries holds")
 	case h.ToGUID == 0:
@@ -104,4 +105,24 @@ func (h StreamHeader) checkAllowed(want GUID, raw bool) error {
 		return fmt.Errorf("it brings snapshot %v, asked for was %v", h.ToGUID, want)
 	}
 	return nil
+}
+
+// keyEntry names, in the payload of a raw stream's first record, the authentication code of the dataset's wrapped key
+// (DSL_CRYPTO_KEY_MAC in OpenZFS' dsl_crypt.h). Its 16 bytes lie within keyEntrySize bytes after the name, in both
+// encodings of an nvlist, and within maxPayload bytes of the stream's start.
+const (
+	keyEntry     = "DSL_CRYPTO_MAC"
+	keyEntrySize = 32
+	maxPayload   = 8 << 10
+)
+
+// KeyPrint reads the beginning of a raw stream, and returns a text that changes with each zfs change-key of its dataset.
+// It tells nothing about the key.
+func KeyPrint(stream io.Reader) (string, error) {
+	start, err := io.ReadAll(io.LimitReader(stream, maxPayload))
+	_, rest, _ := bytes.Cut(start, []byte(keyEntry))
+	if len(rest) < keyEntrySize {
+		return "", errors.Join(fmt.Errorf("the stream has no %s: %w", keyEntry, ErrUnsupported), err)
+	}
+	return fmt.Sprintf("%.8x", sha256.Sum256(rest[:keyEntrySize])), nil
 }

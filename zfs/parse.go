@@ -157,6 +157,10 @@ func parseSize(s string) (int64, error) {
 // fill sets the field of d that corresponds to one property.
 func (d *Dataset) fill(r record) (err error) {
 	switch r.property {
+	case "type":
+		d.Volume = r.value == "volume"
+	case "refreservation":
+		d.RefReservation, err = parseNumber(r.value)
 	case "guid":
 		d.GUID, err = parseGUID(r.value)
 	case "createtxg":

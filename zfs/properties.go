@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // PropertyClass says whether and why a property is replicated from a share's active replica to its
@@ -83,6 +84,24 @@ var steeringPrefixes = []string{
 	"org.znapzend:", "org.zfsbootmenu:", "com.ubuntu.zsys:", "org.debian:", "org.freebsd:",
 }
 
+// PropRecorded is the user property in which the copy of a backup describes its source. It is replicated, although it is
+// one of tarn's.
+const PropRecorded = "tarn:recorded"
+
+// recorded are the native properties that PropRecorded may have.
+var recorded = []string{
+	PropMountpoint, PropCanMount, PropReadOnly, PropOverlay, PropSetuid, PropDevices, PropShareNFS, PropShareSMB, PropQuota, PropRefQuota,
+	"reservation", "refreservation", PropVolMode, "snapdev", "dedup", "special_small_blocks", PropKeyLocation,
+}
+
+// IsRecorded reports whether a backup records this value of a property, because its copies do not get it.
+func IsRecorded(name, value string) bool {
+	if IsUserProperty(name) {
+		return ClassOf(name) == ClassLocal && !strings.HasPrefix(name, "tarn:") && ValidateUserProperty(name, value) == nil
+	}
+	return slices.Contains(recorded, name) && value != "" && !strings.ContainsFunc(value, unicode.IsControl)
+}
+
 // IsUserProperty reports whether a name is that of a user property.
 func IsUserProperty(name string) bool { return strings.Contains(name, ":") }
 
@@ -91,7 +110,7 @@ func ClassOf(name string) PropertyClass {
 	if !IsUserProperty(name) {
 		return travelling[name].class
 	}
-	if slices.ContainsFunc(steeringPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+	if name != PropRecorded && slices.ContainsFunc(steeringPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 		return ClassLocal
 	}
 	return ClassBehaviour
@@ -115,7 +134,7 @@ func ImpliedValue(name string) string { return travelling[name].implied }
 // Properties are the effective native and user properties of a dataset, by name.
 type Properties map[string]Property
 
-// AllProperties returns the properties of root, and with below those of all file systems below
+// AllProperties returns the properties of root, and with below those of all datasets below
 // it, by dataset. It takes one process, two on zfs-fuse.
 func (h *Host) AllProperties(ctx context.Context, root string, below bool) (map[string]Properties, error) {
 	return h.allProperties(ctx, scope{roots: []string{root}, below: below}, "all")
@@ -125,11 +144,6 @@ func (h *Host) AllProperties(ctx context.Context, root string, below bool) (map[
 // If properties are named, it lists only those.
 func (h *Host) PropertiesOf(ctx context.Context, roots []string, properties ...string) (map[string]Properties, error) {
 	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true}, cmp.Or(strings.Join(properties, ","), "all"))
-}
-
-// VolumesOf is PropertiesOf for volumes, and for the named properties.
-func (h *Host) VolumesOf(ctx context.Context, roots []string, properties ...string) (map[string]Properties, error) {
-	return h.allProperties(ctx, scope{roots: roots, below: true, optional: true, volumes: true}, strings.Join(properties, ","))
 }
 
 func (h *Host) allProperties(ctx context.Context, s scope, names string) (_ map[string]Properties, err error) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"syscall"
 	"time"
@@ -23,7 +24,7 @@ const lastWrites = 5
 const receivePatience = 10 * time.Minute
 
 // Receive reads one stream to its end. It checks the first record before zfs sees it, and returns
-// ErrStreamRefused for properties, clones, volumes and an unexpected snapshot. The rest is copied
+// ErrStreamRefused for properties, clones, and an unexpected volume or snapshot. The rest is copied
 // with io.Copy into a pipe of 1 MiB. A reader with WriteTo may splice into the Inlet that it is
 // given, and a Filer of a pipe is spliced from.
 //
@@ -47,7 +48,7 @@ func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader
 	if err != nil {
 		return &Error{Op: "receive", Object: req.Target, Class: ErrStreamCorrupt, Text: err.Error()}
 	}
-	if err := header.checkAllowed(req.Expect, req.Raw); err != nil {
+	if err := header.checkAllowed(req.Expect, req.Raw, req.Volumes); err != nil {
 		return &Error{Op: "receive", Object: req.Target, Class: ErrStreamRefused, Text: err.Error(), Next: "look at the sending host: tarn does not send such streams"}
 	}
 	if err := h.precheck(ctx, req, header); err != nil {
@@ -69,7 +70,11 @@ func (h *Host) receiveInvocation(req ReceiveRequest, header StreamHeader) (invoc
 		args = append(args, "-s")
 	}
 	if header.FromGUID == 0 {
-		options, err := h.options("receive", req.Target, withNoauto(req.Properties))
+		props := maps.Clone(withNoauto(req.Properties))
+		if header.Volume {
+			props[PropVolMode], props[PropReadOnly] = "none", "on"
+		}
+		options, err := h.options("receive", req.Target, props)
 		if err != nil {
 			return invocation{}, err
 		}

@@ -27,6 +27,7 @@ type revisions struct {
 // poolSeen is a pool at the last call of Host.Revision.
 type poolSeen struct {
 	revision Revision
+	changes  Revision // like revision, without the rises by age
 	since    time.Time
 	txg      txgID // the last one that was committed
 	health   string
@@ -39,9 +40,14 @@ type txgID struct{ number, birth string }
 // Revision returns the revision of a pool, without a process. It rises with each transaction group that writes, with a
 // change of the pool's health or of any mount, and after revisionLife. Like a listing, it counts recent writes to
 // files only after Sync.
-func (h *Host) Revision(pool string) Revision {
+func (h *Host) Revision(pool string) Revision { return h.look(pool).revision }
+
+// Changes is like Revision, and does not rise with time alone. It is for work that would wake idle disks.
+func (h *Host) Changes(pool string) Revision { return h.look(pool).changes }
+
+func (h *Host) look(pool string) poolSeen {
 	if !h.found.Load() || h.isFuse() {
-		return 0
+		return poolSeen{}
 	}
 	h.revisions.mu.Lock()
 	defer h.revisions.mu.Unlock()
@@ -51,15 +57,18 @@ func (h *Host) Revision(pool string) Revision {
 	health, _ := os.ReadFile(kstatDir + pool + "/state")
 	table, unread := mounts.Current()
 	newest, quiet := quietSince(string(history), last.txg)
-	now := poolSeen{last.revision, last.since, newest, string(health), table}
-	if !quiet || unread != nil || now.health != last.health || !slices.Equal(table, last.mounts) || time.Since(last.since) > revisionLife {
+	now := poolSeen{last.revision, last.changes, last.since, newest, string(health), table}
+	if !quiet || unread != nil || now.health != last.health || !slices.Equal(table, last.mounts) {
+		now.changes++
+	}
+	if now.changes != last.changes || time.Since(last.since) > revisionLife {
 		now.revision, now.since = last.revision+1, time.Now()
 	}
 	if h.revisions.pools == nil {
 		h.revisions.pools = map[string]poolSeen{}
 	}
 	h.revisions.pools[pool] = now
-	return now.revision
+	return now
 }
 
 // quietSince reads a pool's history of transaction groups. quiet means that from and all later ones have written

@@ -8,7 +8,7 @@ import (
 )
 
 // Screen validates the first record of the stream in from, copies the stream to the file to if it is
-// valid, and closes to. It rejects the streams that Host.Receive rejects with ErrStreamRefused, and
+// valid, and closes to. It rejects the streams that Host.Receive always rejects with ErrStreamRefused, and
 // those for which judge returns an error. head is called with the result before any byte is written.
 // Later records can only make the receive fail. If both files are pipes, the data are spliced.
 //
@@ -38,7 +38,7 @@ func Screen(to, from *os.File, judge func(StreamHeader) error, head func(error))
 func screenHead(first []byte, judge func(StreamHeader) error) error {
 	header, err := ParseStreamHeader(first)
 	if err == nil {
-		err = header.checkAllowed(header.ToGUID, header.Flags.Raw)
+		err = header.checkAllowed(header.ToGUID, header.Flags.Raw, true)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrStreamRefused, err)

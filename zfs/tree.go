@@ -26,15 +26,6 @@ func Mounts() (all []Mounted) {
 	return all
 }
 
-// Volumes returns the names of the volumes below root.
-func (h *Host) Volumes(ctx context.Context, root string) ([]string, error) {
-	if err := h.allow(ctx, "list", root); err != nil || h.isFuse() {
-		return nil, err
-	}
-	out, err := h.run(ctx, "list", root, "list", "-H", "-r", "-t", "volume", "-o", "name", root)
-	return datasetNames(string(out)), err
-}
-
 // MountWithoutLinks is Mount for a mountpoint inside a directory that others can write: it follows no
 // symbolic link on the way there. It requires root.
 //

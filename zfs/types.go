@@ -47,6 +47,10 @@ const (
 	PropOverlay    = "overlay"    // off: not mounted over a directory that has files; OpenZFS
 	PropZoned      = "zoned"      // on: mounted by a container, not by this host
 
+	// PropVolMode is none for a volume without a device. Properties that include it are taken to be for a volume, and
+	// those among them that only filesystems have are left out.
+	PropVolMode = "volmode"
+
 	PropEncryption  = "encryption"  // a cipher, on or off; at creation only
 	PropKeyFormat   = "keyformat"   // raw: 32 bytes
 	PropKeyLocation = "keylocation" // file:///path
@@ -54,9 +58,10 @@ const (
 	propSnapshotsChanged = "snapshots_changed" // OpenZFS 2.2
 )
 
-// Dataset is a filesystem as zfs get shows it at one moment. Sizes are bytes.
+// Dataset is a filesystem or a volume as zfs get shows it at one moment. Sizes are bytes.
 type Dataset struct {
 	Name       string
+	Volume     bool
 	GUID       GUID
 	CreateTXG  uint64
 	Mounted    bool
@@ -71,6 +76,8 @@ type Dataset struct {
 	Available  int64
 	Quota      int64 // 0 for none
 	RefQuota   int64 // like Quota, but snapshots do not count; 0 for none
+	// RefReservation is the space that is set aside for its own data. A thick volume has one.
+	RefReservation int64
 	// SnapshotsUsed is the part of Used that destroying all snapshots would free.
 	SnapshotsUsed int64
 	// Written is the number of bytes changed since the newest snapshot. 0 means that the live data
@@ -205,6 +212,8 @@ type ReceiveRequest struct {
 	// Raw says whether the stream must be raw; a stream of the other kind is refused. The two kinds
 	// cannot be mixed in one history, and an encrypted share must not receive plaintext.
 	Raw bool
+	// Volumes admits the stream of a volume. That arrives read-only and without a device.
+	Volumes bool
 	// Have is a fresh listing of the target's versions, for engines with Capabilities.ReceiveChecks.
 	// If it is nil, Receive lists them while the sender waits.
 	Have []Version

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"tarn/agent/home"
@@ -29,8 +28,6 @@ type Candidate struct {
 	InFstab bool
 	// Empty means that the dataset is a container without snapshots.
 	Empty bool
-	// Volume means that the dataset is not a filesystem.
-	Volume bool
 }
 
 // Look reads a dataset that need not be tarn's. It returns nil if there is none. assigned returns the dataset of a
@@ -41,12 +38,12 @@ func Look(ctx context.Context, e home.Engine, base, name string, assigned func(r
 	case errors.Is(err, zfs.ErrNotExist):
 		return nil, nil
 	case errors.Is(err, zfs.ErrInvalid) || err == nil && (len(list) == 0 || list[0].Name != name): // each engine has its way
-		return &Candidate{Dataset: zfs.Dataset{Name: name}, Volume: true}, nil
+		return &Candidate{Dataset: zfs.Dataset{Name: name, Volume: true}}, nil
 	case err != nil:
 		return nil, fmt.Errorf("look at %s: %w", name, err)
 	}
 	c := &Candidate{Dataset: list[0], Marks: inventory.MarksOf(list[0])}
-	if id := inventory.PlacedBy(c.Dataset, base); id != "" && assigned != nil {
+	if id := inventory.HeldBy(c.Dataset, base); id != "" && assigned != nil {
 		c.Stray = assigned(id) == ""
 	}
 	if inventory.IsContainer(c.Dataset) {
@@ -57,13 +54,8 @@ func Look(ctx context.Context, e home.Engine, base, name string, assigned func(r
 	c.InFstab = mountsAtBoot(string(fstab), name)
 	if len(list) > 1 {
 		c.Below = list[1].Name
-		return c, nil
 	}
-	children, err := home.GetKnown(ctx, e, name, "usedbychildren") // the listing lacks volumes
-	if n, _ := strconv.ParseInt(children["usedbychildren"].Value, 10, 64); n > 0 {
-		c.Below = "a volume"
-	}
-	return c, err
+	return c, nil
 }
 
 // mountsAtBoot reports whether the text of an fstab(5) mounts the dataset without being asked.

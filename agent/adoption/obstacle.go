@@ -1,12 +1,15 @@
 package adoption
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"strings"
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/place"
+	"tarn/internal/display"
 )
 
 // Obstacle is an error that keeps a dataset from being adopted or given back until an operator
@@ -36,6 +39,8 @@ type Terms struct {
 	// InTree means that the replica belongs to a group, and Member that it is not its root.
 	InPlace, InTree, Member bool
 	Secondary, Encrypted    bool
+	// Kind is set for the source or the copy of a backup.
+	Kind place.Kind
 	// TakesOrphan allows a dataset below the base whose replica the cluster does not know.
 	TakesOrphan bool
 	// Unrelated means that the active replica has none of the dataset's snapshots.
@@ -44,8 +49,19 @@ type Terms struct {
 
 // Check returns the reason why the dataset cannot be adopted, or "" if it can.
 func (t Terms) Check(c *Candidate) Obstacle {
+	if t.Kind == place.Source {
+		return cmp.Or(t.checkOwner(c), t.checkSource(c))
+	}
+	return cmp.Or(t.checkOwner(c), t.checkReplica(c))
+}
+
+// checkOwner returns the reason why the dataset is not free to become this replica, or "".
+func (t Terms) checkOwner(c *Candidate) Obstacle {
 	pool, _, _ := strings.Cut(t.Base, "/")
 	switch {
+	case t.Kind == place.Source && c.Name == pool && (c.Marks.Replica == "" || c.Marks.Are(t.Replica) || t.IsOrphan(c)):
+	case inventory.KindOf(c.Dataset) == place.Source && !c.Stray && c.Marks.Replica != "" && !c.Marks.Are(t.Replica):
+		return Obstaclef("dataset %s is in a backup already: unmanage that, or take the dataset out of it with `zfs set %s=on %s`", c.Name, naming.Exclude, display.ShellWord(c.Name))
 	case !strings.HasPrefix(c.Name, pool+"/"):
 		return Obstaclef("dataset %s is not on pool %s: name a dataset below the pool", c.Name, pool)
 	case c.Name == t.Base || strings.HasPrefix(c.Name, t.Base+"/") && !t.IsOrphan(c):
@@ -55,12 +71,30 @@ func (t Terms) Check(c *Candidate) Obstacle {
 	case c.Marks.Replica != "" && !c.Marks.Are(t.Replica) && !t.IsOrphan(c):
 		return Obstaclef("dataset %s carries the marks of replica %s, and may be the backup of another share: name another dataset, for a copy with --into. "+
 			"Only if `tarn replica show %[2]s` does not find it, remove its tarn: properties", c.Name, c.Marks.Replica)
-	case t.Member && t.Secondary && inventory.Excluded(c.Dataset):
-		return Obstaclef("dataset %s has %s=on, and tarn leaves it alone: exclude its namesake on the active host, too, or rename one of them", c.Name, naming.Exclude)
-	case c.Volume:
-		return Obstaclef("%s is no file system: tarn shares file systems, volumes it leaves alone", c.Name)
 	case c.Below != "" && !t.InTree:
 		return Obstaclef("dataset %s has others below it, %s for one: `tarn replicate -r` takes the whole tree", c.Name, c.Below)
+	}
+	return ""
+}
+
+// checkSource is the rest of Check for a dataset that is to be backed up.
+func (t Terms) checkSource(c *Candidate) Obstacle {
+	switch {
+	case !t.InPlace:
+		return Obstaclef("dataset %s is where tarn keeps its own: name another", c.Name)
+	case c.Encrypted != t.Encrypted:
+		return Obstaclef("dataset %s and the share's type do not agree about tarn:encryption: `tarn replicate` without --type chooses one that fits", c.Name)
+	}
+	return ""
+}
+
+// checkReplica is the rest of Check for a dataset whose properties tarn is to control.
+func (t Terms) checkReplica(c *Candidate) Obstacle {
+	switch {
+	case t.Member && t.Secondary && inventory.Excluded(c.Dataset):
+		return Obstaclef("dataset %s has %s=on, and tarn leaves it alone: exclude its namesake on the active host, too, or rename one of them", c.Name, naming.Exclude)
+	case c.Volume && t.Kind == "":
+		return Obstaclef("%s is no file system, and only a backup can have a volume", c.Name)
 	case strings.HasPrefix(c.Origin, t.Base+"/"):
 		return Obstaclef("dataset %s is a clone of %s, which is a share's own: make a share of that snapshot instead (tarn share create --snapshot), or adopt a copy (zfs send | zfs receive)", c.Name, c.Origin)
 	case c.Origin != "" && !t.InTree:
@@ -84,6 +118,9 @@ func (t Terms) Check(c *Candidate) Obstacle {
 // IsOrphan reports whether the dataset to adopt belongs to a replica that the cluster does not
 // know, as after a restore of the control plane.
 func (t Terms) IsOrphan(c *Candidate) bool {
+	if kind := inventory.KindOf(c.Dataset); kind != t.Kind && (kind != "" || t.Kind == place.Source) {
+		return false // it would keep the marks of its kind
+	}
 	return c.Stray && t.InPlace || t.TakesOrphan && path.Dir(c.Name) == t.Base && c.Marks.Replica != "" && (c.Marks.Replica == path.Base(c.Name) || c.Marks.Are(t.Replica))
 }
 

@@ -43,7 +43,7 @@ func (h Host) Foresee(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.Ma
 	}
 	t := Terms{Base: h.Base, Path: q.GetPath(), SizeGiB: q.GetSizeGib(), Secondary: q.GetSecondary(), Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan()}
 	t.InPlace = q.GetCreate() || q.GetInPlace() && !strings.HasPrefix(name, h.Base+"/")
-	t.InTree = t.InPlace && q.GetTree() != nil
+	t.InTree, t.Kind = t.InPlace && q.GetTree() != nil, kindOf(q)
 	c, err := Look(ctx, h.Engine, h.Base, name, h.Assigned)
 	switch {
 	case err != nil:
@@ -54,14 +54,27 @@ func (h Host) Foresee(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.Ma
 		return h.foreseePlace(ctx, t, place.Place{Dataset: name, Path: t.Path}, &tarnv1.ManageFinding{})
 	case c == nil:
 		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s does not exist on this host: name one that does", name)}, nil
-	case t.InPlace && !t.Secondary && !h.NoPaths:
+	case t.InPlace && !t.Secondary && !h.NoPaths && t.Kind == "":
 		t.Path = inventory.PathOf(c.Dataset)
 	}
 	out, err := h.describe(ctx, t, c)
 	if err != nil || !t.InPlace {
 		return out, err
 	}
+	if t.Kind != "" {
+		return h.foreseePlace(ctx, t, place.Place{Dataset: name}, out)
+	}
 	return h.foreseePlace(ctx, t, place.Place{Dataset: name, Path: PathFor(c.Dataset, t.Path)}, out)
+}
+
+func kindOf(q *tarnv1.ManageQuestion) place.Kind {
+	switch {
+	case !q.GetBackup():
+		return ""
+	case q.GetSecondary():
+		return place.Inert
+	}
+	return place.Source
 }
 
 // foreseePlace adds to out the path of a replica in place, and the reason if p would be refused.
@@ -69,7 +82,7 @@ func (h Host) foreseePlace(ctx context.Context, t Terms, p place.Place, out *tar
 	if out.InPlace, out.Path = true, t.Path; out.GetObstacle() != "" {
 		return out, nil
 	}
-	if t.InTree {
+	if p.Kind = t.Kind; t.InTree {
 		p.Tree = "preview"
 	}
 	err := h.Places.Check(ctx, p)
@@ -87,8 +100,11 @@ func (h Host) describe(ctx context.Context, t Terms, c *Candidate) (*tarnv1.Mana
 	}
 	out := &tarnv1.ManageFinding{
 		Obstacle: t.Check(c).Error(), UsedBytes: d.Used, SizeGib: cmp.Or(t.SizeGiB, SizeGiB(&d)), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
-		RenamedBelow: h.Base, SwitchedOff: like.Exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
+		RenamedBelow: h.Base, SwitchedOff: like.Exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0, Encrypted: d.Encrypted,
 	}
+	asBackup := t
+	asBackup.Kind, asBackup.Encrypted = place.Source, d.Encrypted
+	out.FitsBackup = out.GetObstacle() != "" && t.Kind == "" && !t.Secondary && asBackup.Check(c) == ""
 	if d.Encrypted && d.EncryptionRoot == d.Name {
 		out.KeyLocation = strings.ToValidUTF8(d.KeyLocation, "?")
 	}
@@ -96,7 +112,9 @@ func (h Host) describe(ctx context.Context, t Terms, c *Candidate) (*tarnv1.Mana
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	if err := h.addAccess(ctx, t, name, out); err != nil {
+	if t.Kind != "" {
+		out.SwitchedOff = nil
+	} else if err := h.addAccess(ctx, t, name, out); err != nil {
 		return nil, err
 	}
 	addSnapshots(out, versions)
@@ -166,15 +184,18 @@ func ForeseeHistory(ctx context.Context, e inventory.Engine, q *tarnv1.ManageQue
 	}
 	expiring := 0
 	for _, d := range list {
-		inside := strings.HasPrefix(d.Name+"/", root+"/") && !inventory.Excluded(d)
-		if inside {
+		inside := strings.HasPrefix(d.Name+"/", root+"/") && (d.Name == root || !inventory.Excluded(d)) && (!q.GetBackup() || d.Local(naming.MarkReplica) == "")
+		if inside && d.Volume && q.GetBackup() {
+			found.VolumeCount++
+		}
+		if inside && (!d.Volume || q.GetBackup()) {
 			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(d.Local(naming.MarkReceived)), time.Now())
 		}
 		if inside && q.GetSecondary() && d.Written > 0 && len(versions[d.Name]) > 0 {
 			found.ModifiedCount++
 		}
 		// A single share's own quota becomes its refquota.
-		counts := inside && q.GetTree() != nil || found.GetInPlace() && strings.HasPrefix(root, d.Name+"/")
+		counts := inside && (q.GetTree() != nil || q.GetBackup()) || found.GetInPlace() && strings.HasPrefix(root, d.Name+"/")
 		if counts && d.Quota > 0 {
 			if found.QuotaCount++; found.GetQuotaCount() <= maxQuotas {
 				found.QuotaDatasets = append(found.QuotaDatasets, d.Name)

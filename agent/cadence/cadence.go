@@ -25,13 +25,15 @@ type Engine interface {
 	Snapshot(ctx context.Context, names ...string) error
 }
 
-// Config configures a Cadence. All fields except Sync and CheapCalls are required.
+// Config configures a Cadence. All fields except Sync, Flush and CheapCalls are required.
 type Config struct {
 	Engine    Engine
 	Inventory *inventory.Pool
 	// Sync makes later listings account for all data written before the call. It is nil if the
 	// engine's listings always do.
 	Sync func(ctx context.Context) error
+	// Flush hands the pool the writes that the kernel has buffered for the devices of its tracked volumes.
+	Flush func(ctx context.Context) error
 	// CheapCalls means that a call to Engine starts no process. The Cadence then queries only the
 	// datasets that it needs, one at a time, instead of listing the pool.
 	CheapCalls bool
@@ -62,7 +64,9 @@ type Tracked struct {
 	// InPlace means that the dataset's user may unmount it to destroy it. The round that finds it
 	// unmounted then takes no snapshot.
 	InPlace bool
-	// Renewals is a counter that the caller increments to force a snapshot although nothing was
+	// Volume means that the dataset is one.
+	Volume bool
+	// Renewals is a number that the caller changes to force a snapshot although nothing was
 	// written.
 	Renewals uint64
 	// Wanted are the users' snapshots that have to exist. A missing one is taken at once.

@@ -34,6 +34,7 @@ func (c *Cadence) round(ctx context.Context) error {
 		return nil
 	}
 	begun := time.Now()
+	flushed := c.flush(ctx, due)
 	exact, err := c.syncPool(ctx, c.resyncing(due))
 	if err != nil {
 		return err
@@ -49,12 +50,24 @@ func (c *Cadence) round(ctx context.Context) error {
 		return err
 	}
 	c.recordChangeTimes(unsure, there, begun)
-	batch := c.selectSnapshots(due, there, begun, exact)
+	batch := c.selectSnapshots(due, there, begun, exact && flushed)
 	if len(batch) > 0 {
 		err = c.take(ctx, batch)
 	}
 	c.publish(due)
 	return err
+}
+
+// flush calls Config.Flush if a volume is due, and reports whether no write to one is left in a buffer.
+func (c *Cadence) flush(ctx context.Context, due []*entry) bool {
+	if c.cfg.Flush == nil || !slices.ContainsFunc(due, func(e *entry) bool { return e.Volume }) {
+		return true
+	}
+	err := c.cfg.Flush(ctx)
+	if err != nil && ctx.Err() == nil {
+		c.cfg.Logger.Warn("the snapshots of volumes may lack buffered writes", "pool", c.cfg.Inventory.Name(), "err", err)
+	}
+	return err == nil
 }
 
 // syncPool syncs the pool and reports whether the next listing is exact, meaning that zero bytes
@@ -222,7 +235,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 			defer e.Notify()
 			continue
 		}
-		if !d.Mounted {
+		if !d.Mounted && !d.Volume {
 			defer e.Notify() // the lease has ended, or another process unmounted it
 		}
 		e.seen.Dirty, e.seen.Used, e.seen.Mounted, e.seen.Listed = d.Written, d.Used, d.Mounted, begun
@@ -241,7 +254,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 			e.seen.AsOf, e.seen.Resynced = begun, e.serving
 		}
 		if name, ok := e.nextSnapshot(clean); ok {
-			batch, e.renewing = append(batch, pending{e: e, name: name}), e.Renewals
+			batch, e.renewing = append(batch, pending{e: e, name: name, failing: e.seen.Err != nil}), e.Renewals
 		} else if e.seen.Err != nil {
 			e.recordResult(nil, begun) // the snapshot that failed is no longer needed
 			defer e.Notify()

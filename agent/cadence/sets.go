@@ -17,7 +17,7 @@ func (c *Cadence) hurrySets(now time.Time) {
 			if _, there := e.Catalog.Versions().Named(w.Name); w.Set != "" && there {
 				taken[w.Set]++ // zfs-fuse takes them one by one
 			} else if w.Set != "" {
-				sets[w.Set], sizes[w.Set] = append(sets[w.Set], pending{e, w.Name}), w.Size
+				sets[w.Set], sizes[w.Set] = append(sets[w.Set], pending{e: e, name: w.Name}), w.Size
 			}
 		}
 	}

@@ -19,6 +19,8 @@ import (
 type pending struct {
 	e    *entry
 	name string
+	// failing means that the last snapshot of its dataset has failed.
+	failing bool
 }
 
 func (p pending) fullName() string { return p.e.Dataset + "@" + p.name }
@@ -26,6 +28,10 @@ func (p pending) fullName() string { return p.e.Dataset + "@" + p.name }
 // take creates the snapshots of a batch in one atomic call. If that fails, it creates them one by one,
 // so that one bad dataset cannot block the others. Those of a set stay together.
 func (c *Cadence) take(ctx context.Context, batch []pending) error {
+	apart := func(p pending) bool { return p.failing && !p.inSet() }
+	if sound := slices.DeleteFunc(slices.Clone(batch), apart); len(sound) > 0 && len(sound) < len(batch) { // these stay of one instant
+		return errors.Join(c.take(ctx, sound), c.take(ctx, slices.DeleteFunc(batch, func(p pending) bool { return !apart(p) })))
+	}
 	names := make([]string, len(batch))
 	for i, p := range batch {
 		names[i] = p.fullName()

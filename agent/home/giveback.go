@@ -8,7 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/place"
 	"tarn/zfs"
 )
 
@@ -33,14 +35,18 @@ func (h belowBase) GiveBack(ctx context.Context, d zfs.Dataset, name string) (_ 
 // WasMounted reports whether a dataset is to be mounted when it has been given back. ZFS mounts no legacy dataset.
 func WasMounted(d zfs.Dataset) bool {
 	before, _ := OriginalOf(d) // GiveBack reports a damaged mark
-	return before.Mounted && before.Path != ""
+	return before.Mounted && before.Path != "" && inventory.KindOf(d) == ""
 }
 
 // Unmark removes tarn's marks from a dataset that has been given back, tarn:replica last.
 func Unmark(ctx context.Context, e Engine, d zfs.Dataset) error {
+	staying := []string{naming.MarkReplica, naming.Exclude, zfs.PropRecorded}
+	if inventory.KindOf(d) == place.Source { // it may be excluded from a tree that moves
+		staying = append(staying, zfs.PropSpared, naming.MarkDeferred)
+	}
 	marks := slices.DeleteFunc(slices.Sorted(maps.Keys(d.User)), func(name string) bool {
 		own := d.User[name].Source == zfs.SourceLocal || d.User[name].Source == zfs.SourceReceived
-		return !own || !strings.HasPrefix(name, naming.MarkPrefix) || name == naming.MarkReplica || name == naming.Exclude
+		return !own || !strings.HasPrefix(name, naming.MarkPrefix) || slices.Contains(staying, name)
 	})
 	for _, name := range append(marks, naming.MarkReplica) {
 		if err := e.Inherit(ctx, d.Name, name); err != nil {

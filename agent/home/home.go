@@ -80,6 +80,8 @@ type Config struct {
 	Places Places
 	// Base is POOL/BASE. Dataset is the name of a replica in place, and Tree the id of its group; both may be "".
 	Base, Replica, Dataset, Tree string
+	// Kind is set for the source or the copy of a backup.
+	Kind place.Kind
 	// Unprivileged means that the agent uses the root helper.
 	Unprivileged bool
 	// NoPaths means that datasets have no mountpoint, setuid, devices or sharenfs to set.
@@ -97,6 +99,16 @@ var (
 
 // Of returns the Home that c describes.
 func Of(c Config) Home {
+	switch {
+	case c.Kind == place.Source:
+		return source{inPlace{belowBase{c}}}
+	case c.Kind == place.Inert:
+		return inert{byName(c), c}
+	}
+	return byName(c)
+}
+
+func byName(c Config) Home {
 	switch {
 	case c.Dataset == "":
 		return belowBase{c}

@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/place"
 	"tarn/zfs"
 )
 
@@ -66,7 +67,10 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 }
 
 // Stays reports whether the dataset remains mounted while it is given back.
-func (l Leaving) Stays() bool { return l.Active && l.InPlace() }
+func (l Leaving) Stays() bool { return l.Active && l.InPlace() || l.OfBackup() }
+
+// OfBackup reports whether the dataset is the source or the copy of a backup. It only loses its marks.
+func (l Leaving) OfBackup() bool { return inventory.KindOf(l.Dataset) != "" }
 
 // InPlace reports whether the dataset is a replica in place.
 func (l Leaving) InPlace() bool { return l.Dataset.Local(naming.MarkPlace) != "" }
@@ -90,8 +94,8 @@ func (l Leaving) LosesExports() bool {
 func (l Leaving) Base() string {
 	pool, _, _ := strings.Cut(l.Dataset.Name, "/")
 	switch {
-	case l.InPlace():
-		return path.Join(pool, l.Dataset.Local(naming.MarkPlace))
+	case l.InPlace() || inventory.KindOf(l.Dataset) == place.Source:
+		return path.Join(pool, cmp.Or(l.Dataset.Local(naming.MarkPlace), l.Dataset.Local(naming.MarkSource)))
 	case path.Base(l.Dataset.Name) == inventory.MarksOf(l.Dataset).Replica:
 		return path.Dir(l.Dataset.Name)
 	}
@@ -128,7 +132,7 @@ func GiveBack(ctx context.Context, e Engine, all []Leaving) (unmounted []error, 
 }
 
 func (l Leaving) home(e Engine) Home {
-	c := Config{Engine: e, Replica: l.ReplicaID()}
+	c := Config{Engine: e, Replica: l.ReplicaID(), Kind: inventory.KindOf(l.Dataset)}
 	if l.InPlace() {
 		c.Dataset = l.Dataset.Name
 	}
@@ -141,7 +145,7 @@ func (l Leaving) prepare(ctx context.Context, e Engine) error {
 	d := l.Dataset
 	untouched := l.AsBefore || strings.HasPrefix(inventory.MarksOf(d).Replica, naming.ReleasedPrefix)
 	if !untouched {
-		if d.ResumeToken != "" {
+		if d.ResumeToken != "" && inventory.KindOf(d) != place.Source {
 			if err := e.AbortReceive(ctx, d.Name); err != nil {
 				return err
 			}
@@ -150,7 +154,10 @@ func (l Leaving) prepare(ctx context.Context, e Engine) error {
 		for _, v := range versions {
 			err = errors.Join(err, Untie(ctx, e, v, l.ReplicaID()))
 		}
-		if err = cmp.Or(err, l.settle(ctx, e)); err != nil {
+		if err != nil || l.OfBackup() {
+			return err
+		}
+		if err := l.settle(ctx, e); err != nil {
 			return err
 		}
 	}

@@ -16,7 +16,7 @@ import (
 type inPlace struct{ belowBase }
 
 func (h inPlace) Claim(ctx context.Context, dir string, nested bool) error {
-	return h.Places.Claim(ctx, place.Place{Replica: h.Replica, Dataset: h.Dataset, Path: dir, Tree: h.Tree, Nested: nested})
+	return h.Places.Claim(ctx, place.Place{Replica: h.Replica, Dataset: h.Dataset, Path: dir, Tree: h.Tree, Nested: nested, Kind: h.Kind})
 }
 
 func (h inPlace) Release(ctx context.Context) error { return h.Places.Release(ctx, h.Replica) }

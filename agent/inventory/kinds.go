@@ -3,7 +3,6 @@ package inventory
 import (
 	"cmp"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,12 +15,7 @@ import (
 )
 
 // Excluded reports whether a dataset's property keeps it out of share groups.
-func Excluded(d zfs.Dataset) bool { return IsOn(d.User[naming.Exclude].Value) }
-
-// IsOn reports whether a value of the property Exclude means yes.
-func IsOn(value string) bool {
-	return slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(value))
-}
+func Excluded(d zfs.Dataset) bool { return naming.IsOn(d.User[naming.Exclude].Value) }
 
 // containerBytes is more than an empty file system references on any layout of disks.
 const containerBytes = 1 << 20
@@ -29,7 +23,7 @@ const containerBytes = 1 << 20
 // IsContainer reports whether a dataset only holds others: a pool's root, or one that cannot be mounted and
 // has next to no data.
 func IsContainer(d zfs.Dataset) bool {
-	return !strings.Contains(d.Name, "/") || !d.Mounted && (d.CanMount == "off" || d.Mountpoint == "") && d.Referenced < containerBytes
+	return !strings.Contains(d.Name, "/") || !d.Volume && !d.Mounted && (d.CanMount == "off" || d.Mountpoint == "") && d.Referenced < containerBytes
 }
 
 // MayHaveFiles reports whether a dataset is larger than one of its pool that was never mounted, which references

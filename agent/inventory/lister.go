@@ -11,21 +11,24 @@ import (
 // lister lists several roots at once, with all below them. It leaves out those that are missing.
 type lister interface {
 	Revision(pool string) zfs.Revision
+	Changes(pool string) zfs.Revision
 	// Each lists only the named datasets.
 	Each(ctx context.Context, names []string) ([]zfs.Dataset, error)
 	DatasetsOf(ctx context.Context, roots []string) ([]zfs.Dataset, error)
 	VersionsOf(ctx context.Context, roots []string) (map[string][]zfs.Version, error)
 	PropertiesOf(ctx context.Context, roots []string, properties ...string) (map[string]zfs.Properties, error)
-	VolumesOf(ctx context.Context, roots []string, properties ...string) (map[string]zfs.Properties, error)
 }
 
 var _ lister = (*zfs.Host)(nil)
 
-// inTurn is the lister for an engine whose calls start no process, and which has no volumes.
+// inTurn is the lister for an engine whose calls start no process.
 type inTurn struct{ Engine }
 
 // Revision implements lister.
 func (inTurn) Revision(string) zfs.Revision { return 0 }
+
+// Changes implements lister.
+func (inTurn) Changes(string) zfs.Revision { return 0 }
 
 // Each implements lister.
 func (e inTurn) Each(ctx context.Context, names []string) ([]zfs.Dataset, error) {
@@ -46,11 +49,6 @@ func (e inTurn) VersionsOf(ctx context.Context, roots []string) (map[string][]zf
 // PropertiesOf implements lister.
 func (e inTurn) PropertiesOf(ctx context.Context, roots []string, _ ...string) (map[string]zfs.Properties, error) {
 	return merged(each(roots, func(root string) (map[string]zfs.Properties, error) { return e.AllProperties(ctx, root, true) }))
-}
-
-// VolumesOf implements lister.
-func (inTurn) VolumesOf(context.Context, []string, ...string) (map[string]zfs.Properties, error) {
-	return nil, nil
 }
 
 // each reads the named datasets that exist.

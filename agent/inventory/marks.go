@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tarn/agent/naming"
+	"tarn/agent/place"
 	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -16,7 +17,8 @@ import (
 func UserProperties() []string {
 	return []string{naming.MarkShare, naming.MarkReplica, naming.MarkRole, naming.MarkEpoch, naming.MarkOp, naming.MarkPeers, naming.MarkSince, naming.MarkFrom, naming.MarkWas, naming.MarkBase, naming.MarkFlags, naming.MarkRoot,
 		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore,
-		naming.MarkFormer, naming.MarkQuotas, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared, naming.MarkMoment}
+		naming.MarkFormer, naming.MarkQuotas, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared, naming.MarkMoment,
+		naming.MarkSource, naming.MarkInert, naming.MarkKey, zfs.PropRecorded}
 }
 
 // Values of tarn:role.
@@ -92,12 +94,41 @@ func FlagsOf(d zfs.Dataset) string { return d.Local(naming.MarkFlags) }
 
 // PlacedBy returns the ID of the replica that d is in place for the agent with the given base dataset,
 // or "".
-func PlacedBy(d zfs.Dataset, root string) string {
-	if base := d.Local(naming.MarkPlace); base == "" || base != path.Base(root) || strings.HasPrefix(d.Name, root+"/") || MarksOf(d).Role == "" ||
+func PlacedBy(d zfs.Dataset, root string) string { return markedBy(d, naming.MarkPlace, root) }
+
+// HeldBy is like PlacedBy, and also returns the ID of the replica that d is as the source of a backup.
+func HeldBy(d zfs.Dataset, root string) string {
+	return cmp.Or(PlacedBy(d, root), markedBy(d, naming.MarkSource, root))
+}
+
+func markedBy(d zfs.Dataset, mark, root string) string {
+	if base := d.Local(mark); base == "" || base != path.Base(root) || strings.HasPrefix(d.Name, root+"/") || MarksOf(d).Role == "" ||
 		strings.HasPrefix(MarksOf(d).Replica, naming.ReleasedPrefix) {
 		return ""
 	}
 	return MarksOf(d).Replica
+}
+
+// KindOf returns what a dataset is to a backup, by its marks.
+func KindOf(d zfs.Dataset) place.Kind {
+	switch {
+	case d.Local(naming.MarkSource) != "":
+		return place.Source
+	case d.Local(naming.MarkInert) != "":
+		return place.Inert
+	}
+	return ""
+}
+
+// AssignedKind returns what a replica is to a backup, by its assignment.
+func AssignedKind(a *tarnv1.Assignment) place.Kind {
+	switch a.GetBackup() {
+	case tarnv1.BackupPart_BACKUP_PART_UNSPECIFIED:
+		return ""
+	case tarnv1.BackupPart_BACKUP_PART_SOURCE:
+		return place.Source
+	}
+	return place.Inert
 }
 
 // NotedPeers returns the replica IDs in a dataset's tarn:peers mark, oldest first.

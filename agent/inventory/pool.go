@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
-	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -47,9 +46,9 @@ type Pool struct {
 	mu    sync.Mutex
 	asked map[string]time.Time // when each dataset outside of Base was last asked for
 
-	datasets, whole     shared[*View]
-	versions            shared[map[string][]zfs.Version]
-	properties, volumes shared[map[string]zfs.Properties]
+	datasets, whole shared[*View]
+	versions        shared[map[string][]zfs.Version]
+	properties      shared[map[string]zfs.Properties]
 
 	aboveMu sync.Mutex
 	above   zfs.Memo[[]zfs.Dataset]
@@ -62,7 +61,7 @@ func New(e Engine, base string) *Pool {
 		l = inTurn{e}
 	}
 	p := &Pool{Base: base, lister: l, asked: map[string]time.Time{}, whole: shared[*View]{always: true}}
-	for _, turn := range []*chan struct{}{&p.datasets.turn, &p.whole.turn, &p.versions.turn, &p.properties.turn, &p.volumes.turn} {
+	for _, turn := range []*chan struct{}{&p.datasets.turn, &p.whole.turn, &p.versions.turn, &p.properties.turn} {
 		*turn = make(chan struct{}, 1)
 	}
 	return p
@@ -114,12 +113,8 @@ func (p *Pool) Exports(ctx context.Context, root string) (map[string]zfs.Propert
 	return p.lister.PropertiesOf(ctx, []string{root}, zfs.PropShareNFS, zfs.PropShareSMB)
 }
 
-// Volumes is like Datasets, for volumes. Their properties are naming.Exclude and zfs.PropSpared.
-func (p *Pool) Volumes(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
-	return undated(p.volumes.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {
-		return p.lister.VolumesOf(ctx, roots, naming.Exclude, zfs.PropSpared)
-	}))
-}
+// Changes returns the result of zfs.Host.Changes for the pool.
+func (p *Pool) Changes() zfs.Revision { return p.lister.Changes(p.Name()) }
 
 // Above returns a fresh listing of the pool's top dataset, which comes first, and of those parents of the named
 // datasets that are not named themselves.

@@ -59,7 +59,7 @@ func (v *View) Named(name string) *zfs.Dataset {
 // Replica returns the dataset of a replica if it has the expected name, or nil. Outside of the base, only the marks
 // tell it from another dataset that has taken the name.
 func (v *View) Replica(id, name string) *zfs.Dataset {
-	if d := v.Named(name); d != nil && (strings.HasPrefix(name, v.base+"/") || PlacedBy(*d, v.base) == id) {
+	if d := v.Named(name); d != nil && (strings.HasPrefix(name, v.base+"/") || HeldBy(*d, v.base) == id) {
 		return d
 	}
 	return nil
@@ -68,7 +68,7 @@ func (v *View) Replica(id, name string) *zfs.Dataset {
 // IsForeign reports whether a dataset without a replica's marks has a name outside of the base.
 func (v *View) IsForeign(name string) bool {
 	d := v.Named(name)
-	return d != nil && !strings.HasPrefix(name, v.base+"/") && PlacedBy(*d, v.base) == ""
+	return d != nil && !strings.HasPrefix(name, v.base+"/") && HeldBy(*d, v.base) == ""
 }
 
 // Below returns the datasets below one.

@@ -1,6 +1,11 @@
 package naming
 
-import "tarn/zfs"
+import (
+	"slices"
+	"strings"
+
+	"tarn/zfs"
+)
 
 // Marks are the ZFS user properties that identify a dataset as tarn's. Only local values count; values
 // that were received or inherited describe another dataset.
@@ -40,9 +45,26 @@ const (
 	MarkTree = "tarn:tree"
 )
 
+// Marks of backups.
+const (
+	// MarkSource is the agent's base, on a dataset that is backed up. That has no MarkPlace, so nothing that fences,
+	// unmounts or repairs replicas in place finds it.
+	MarkSource = "tarn:source"
+	// MarkInert is on the copy of a backup.
+	MarkInert = "tarn:inert"
+	// MarkKey is on a source that is encrypted, and is inherited by those that share its key. It has a zfs.KeyPrint, and
+	// the time at which that was first seen, in seconds since 1970.
+	MarkKey = "tarn:key"
+)
+
 // Exclude is the user property with which people keep a dataset out of a share group (on), or take it in
 // against a pattern (off). It is inherited, and is no mark.
 const Exclude = "tarn:exclude"
+
+// IsOn reports whether a value of Exclude means yes.
+func IsOn(value string) bool {
+	return slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(value))
+}
 
 // MarkFenced is on a dataset that was fenced with its group before it could become a member.
 const MarkFenced = "tarn:fenced"

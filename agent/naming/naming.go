@@ -48,6 +48,19 @@ func Final(epoch uint64, at time.Time) string {
 	return fmt.Sprintf("%s%d.%s", FinalPrefix, epoch, at.UTC().Format(stampLayout))
 }
 
+// markedPrefix begins the name of a state that `tarn mark` has taken. Released agents see another tool's snapshot in
+// it, and IsForeign is true for it, because it is not taken in the agent's rounds.
+const markedPrefix = "consistent."
+
+// Marked returns the name of a state that `tarn mark` takes at the given time.
+func Marked(at time.Time) string { return markedPrefix + at.UTC().Format(stampLayout) }
+
+// IsMarked reports whether `tarn mark` has taken a snapshot.
+func IsMarked(name string) bool {
+	stamp, ok := strings.CutPrefix(name, markedPrefix)
+	return ok && len(stamp) == len(stampLayout) && strings.HasSuffix(stamp, "Z")
+}
+
 // Means reports whether a person's text stands for a snapshot: it is the snapshot's name, or the time in that name.
 func Means(text, name string) bool {
 	return text == name || HasTime(name) && strings.Split(name, ".")[1] == text

@@ -13,6 +13,8 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/place"
+	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -53,6 +55,21 @@ func (c Copy) StateAt(at time.Time) (state zfs.Version) {
 		}
 	}
 	return state
+}
+
+// MarkedAt is StateAt among the states that `tarn mark` has taken.
+func (c Copy) MarkedAt(at time.Time) zfs.Version {
+	c.States = slices.DeleteFunc(slices.Clone(c.States), func(v zfs.Version) bool { return !naming.IsMarked(v.Name) })
+	return c.StateAt(at)
+}
+
+// Source describes the source of a backup's copy. It returns nil for other copies.
+func (c Copy) Source() *tarnv1.RecordedDataset {
+	if inventory.KindOf(c.Dataset) != place.Inert {
+		return nil
+	}
+	r := properties.ParseRecorded(c.Local(zfs.PropRecorded))
+	return &tarnv1.RecordedDataset{Name: r.Name, Volume: c.Volume, KeyRoot: r.KeyRoot, KeyFormat: r.KeyFormat, Properties: r.Values}
 }
 
 // Copies returns the copies on all pools by their shares' names, and the base datasets of the pools that are away.
@@ -108,19 +125,34 @@ func withMoments(all []Copy) []Copy {
 	return all
 }
 
-// Message returns the copy as the cluster is told of it. hold is the hold time.
-func (c Copy) Message(hold time.Duration) *tarnv1.StoredCopy {
+// Message returns the copy as the answer to q has it. hold is the hold time.
+func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.StoredCopy {
 	marks := inventory.UnknownOf(c.Dataset)
 	m := &tarnv1.StoredCopy{
 		Dataset: c.Name, Guid: uint64(c.GUID), ShareId: c.ShareID, ReplicaId: marks.GetReplicaId(), Epoch: marks.GetEpoch(), Encrypted: c.Encrypted,
 		Divergent: c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: c.Used, States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
-		Keep: c.entry.policy(),
+		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(),
+	}
+	asked := c.StateAt
+	if q.GetConsistent() {
+		asked = c.MarkedAt
+	}
+	if q.GetAt() != nil {
+		m.AtTime = goalOf(asked(q.GetAt().AsTime()))
 	}
 	if !c.Left.IsZero() {
 		m.LeftAt, m.Former = timestamppb.New(c.Left), time.Since(c.Left) > hold
 	}
 	if state := c.StateAt(c.Moment); state.GUID != 0 {
-		m.Moment, m.AtMoment = timestamppb.New(c.Moment), &tarnv1.RecoveryGoal{Guid: uint64(state.GUID), TakenAt: timestamppb.New(state.Creation)}
+		m.Moment, m.AtMoment = timestamppb.New(c.Moment), goalOf(state)
 	}
 	return m
+}
+
+// goalOf returns nil for the zero state.
+func goalOf(state zfs.Version) *tarnv1.RecoveryGoal {
+	if state.GUID == 0 {
+		return nil
+	}
+	return &tarnv1.RecoveryGoal{Guid: uint64(state.GUID), TakenAt: timestamppb.New(state.Creation)}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -145,7 +146,9 @@ func (h hearing) admit(a *tarnv1.Assignment, said *tarnv1.ReplicaReport) *tarnv1
 	own.ShareName, own.Source, own.Peers, own.Lineage, own.Encrypted = a.GetShareName(), a.GetSource(), a.GetPeers(), a.GetLineage(), a.GetEncrypted()
 	own.Offsite, own.Options, own.ResyncGeneration, own.ProtectedGuids = a.GetOffsite(), a.GetOptions(), a.GetResyncGeneration(), a.GetProtectedGuids()
 	own.SizeGib, own.Rpo, own.ReplicationType = a.GetSizeGib(), a.GetRpo(), tarnv1.ReplicationType_REPLICATION_TYPE_DR
-	own.GroupId, own.Reverting = a.GetGroupId(), a.GetReverting()
+	if own.GroupId, own.Reverting = a.GetGroupId(), a.GetReverting(); inventory.AssignedKind(a) != "" {
+		own.Backup = tarnv1.BackupPart_BACKUP_PART_COPY
+	}
 	own.Keep, own.Snapshots, own.RemovedSnapshots = h.policy(a, e), a.GetSnapshots(), h.removedSnapshots(a, e, said)
 	return own
 }

@@ -40,7 +40,7 @@ func Members(all []Copy, root Copy, at time.Time) []View {
 	for _, c := range all {
 		name, state := c.Label.GetMemberName(), c.StateAt(at)
 		there := c.Left.IsZero() || c.Left.After(at) || !root.Left.IsZero() && !c.Left.Before(root.Left)
-		if name != "" && c.Group() == root.ShareID && c.Pool() == root.Pool() && state.GUID != 0 && there && filepath.IsLocal(name) &&
+		if name != "" && c.Group() == root.ShareID && c.Pool() == root.Pool() && state.GUID != 0 && !c.Volume && there && filepath.IsLocal(name) &&
 			(!c.Divergent || at.Before(root.Moment) || root.Divergent) && state.Creation.After(byName[name].State.Creation) {
 			byName[name] = View{Copy: c, State: state}
 		}

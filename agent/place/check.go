@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"unicode"
 
+	"tarn/agent/naming"
 	"tarn/internal/display"
 	"tarn/zfs"
 )
@@ -56,6 +57,8 @@ func within(inner, outer string) bool { return strings.HasPrefix(inner+"/", oute
 type finding struct {
 	exists bool
 	guid   zfs.GUID
+	// volume means that it is one, and source that it is backed up.
+	volume, source bool
 	// mountpoint is the dataset's, or the one that it would inherit; "" for none and legacy.
 	mountpoint string
 	// mounted lists the directories at which it is mounted now.
@@ -79,7 +82,12 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 	if f, err = s.find(ctx, p.Dataset); err != nil {
 		return f, err
 	}
-	if s.cfg.NoPaths {
+	switch {
+	case f.source:
+		return f, refusef("dataset %s is the source of a backup, which tarn does not change: name another dataset", p.Dataset)
+	case f.volume && p.Kind != Inert:
+		return f, refusef("%s is no file system: name another dataset", p.Dataset)
+	case s.cfg.NoPaths:
 		f.mountpoint, f.top = "", ""
 	}
 	held, known := s.Of(p.Dataset)
@@ -91,6 +99,9 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 		} else if f.exists || s.cfg.OnlyAllowed {
 			return f, err
 		}
+	}
+	if p.Kind == Inert {
+		return s.examineInert(p, f, byRoot)
 	}
 	// The mountpoint that the dataset has or inherits counts too, since it can be mounted there.
 	dirs := []string{p.Path, cmp.Or(f.top, f.mountpoint)}
@@ -113,6 +124,22 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 	return f, nil
 }
 
+// examineInert is the rest of examine for a place without a path. The copy of a system has the mountpoints of one, and
+// the copy of a disk is a volume, so only root can tell such a copy from this host's own datasets.
+func (s *Store) examineInert(p Place, f finding, byRoot bool) (finding, error) {
+	held, known := s.Of(p.Dataset)
+	system := f.exists && (f.volume || IsSystemPath(f.mountpoint))
+	switch f.mountpoint, f.top = "", ""; {
+	case f.guid != 0 && s.records()[p.Replica].GUID == f.guid:
+		return f, nil
+	case slices.ContainsFunc(f.mounted, IsSystemPath):
+		return f, refusef("dataset %s is mounted at a path of the operating system: unmount it, or name another dataset", p.Dataset)
+	case system && !byRoot && held.GUID != f.guid && s.cfg.Unprivileged:
+		return f, needsRoot(p, "/"+p.Dataset, "dataset "+p.Dataset+" is a volume, or has a mountpoint of the operating system")
+	}
+	return f, s.checkNew(p, f, known || byRoot)
+}
+
 // checkNew checks a dataset that the replica has not claimed before. permitted means that root has allowed
 // its name, or that the name is claimed already.
 func (s *Store) checkNew(p Place, f finding, permitted bool) error {
@@ -121,7 +148,7 @@ func (s *Store) checkNew(p Place, f finding, permitted bool) error {
 			return refusef("dataset %s and the replica %s lie within each other: name a dataset elsewhere", p.Dataset, name)
 		}
 	}
-	switch dir := cmp.Or(p.Path, f.mountpoint, "PATH"); {
+	switch dir := cmp.Or(p.Path, f.mountpoint, "/"+p.Dataset); {
 	case permitted:
 	case s.cfg.OnlyAllowed:
 		return needsRoot(p, dir, "helper.adopt is not set in agent.toml, so tarn may not use the dataset "+p.Dataset)
@@ -146,7 +173,7 @@ func (s *Store) checkName(p Place) error {
 			return refusef("dataset %s is where tarn keeps its own: name one outside of %s", p.Dataset, base)
 		}
 	}
-	if !served || !below {
+	if !served || !below && p.Kind != Source {
 		return refusef("%s is no dataset below a pool that this host uses", p.Dataset)
 	}
 	return nil
@@ -164,7 +191,10 @@ func (s *Store) find(ctx context.Context, dataset string) (f finding, err error)
 	case i < 0:
 		return f, refusef("%s is no file system: name another dataset", dataset)
 	}
-	return finding{exists: true, guid: list[i].GUID, mountpoint: list[i].Mountpoint, mounted: zfs.MountedAt(dataset), children: len(list) > 1}, nil
+	d := list[i]
+	return finding{
+		exists: true, guid: d.GUID, volume: d.Volume, source: d.Local(naming.MarkSource) != "", mountpoint: d.Mountpoint, mounted: zfs.MountedAt(dataset), children: len(list) > 1,
+	}, nil
 }
 
 // findParent describes a dataset that does not exist, from its nearest parent that does.

@@ -93,18 +93,24 @@ func RenamePool(dir, former, pool string) error {
 	}
 	c, err := loadContents(dir)
 	allowed, unread := load[string](filepath.Join(dir, allowedFile))
-	if err = errors.Join(err, unread); err != nil {
+	backedUp, damaged := load[Record](filepath.Join(dir, sourcesFile))
+	if err = errors.Join(err, unread, damaged); err != nil {
 		return err
 	}
-	for id, r := range c.places {
-		r.Dataset = rename(r.Dataset)
-		c.places[id] = r
+	for _, records := range []map[string]Record{c.places, backedUp} {
+		for id, r := range records {
+			r.Dataset = rename(r.Dataset)
+			records[id] = r
+		}
 	}
 	if allowed, c.renamed = withKeys(allowed, rename), withKeys(c.renamed, rename); !changed {
 		return nil
 	}
 	if len(allowed) > 0 {
 		err = save(filepath.Join(dir, allowedFile), allowed)
+	}
+	if len(backedUp) > 0 {
+		err = errors.Join(err, save(filepath.Join(dir, sourcesFile), backedUp))
 	}
 	return errors.Join(err, c.save(dir))
 }

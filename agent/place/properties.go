@@ -138,7 +138,7 @@ func (s *Store) deferMount(ctx context.Context, p Place) error {
 }
 
 func isDeferred(d zfs.Dataset) bool {
-	return d.Local(naming.MarkDeferred) != "" && d.Local(naming.MarkReplica) == "" && d.CanMount != "off"
+	return d.Local(naming.MarkDeferred) != "" && (d.Local(naming.MarkReplica) == "" || d.Local(naming.MarkSource) != "") && d.CanMount != "off"
 }
 
 // EndDeferrals undoes Defer for those of the datasets that are not replicas.

@@ -33,8 +33,9 @@ func (s *Store) spare(ctx context.Context, p Place) error {
 	if claimed || !slices.ContainsFunc(s.fellows(p), func(r Record) bool { return r.Dataset != "" && within(p.Dataset, r.Dataset) }) {
 		return nil
 	}
-	have, err := s.cfg.Engine.Get(ctx, p.Dataset, append(slices.Sorted(maps.Keys(sparedDefaults)), zfs.PropMountpoint, naming.MarkReplica)...)
-	if err != nil || have[naming.MarkReplica].Source == zfs.SourceLocal || len(s.enclosing(p, have[zfs.PropMountpoint].Value)) > 0 {
+	have, err := s.cfg.Engine.Get(ctx, p.Dataset, append(slices.Sorted(maps.Keys(sparedDefaults)), zfs.PropMountpoint, naming.MarkReplica, naming.MarkSource)...)
+	moves := have[naming.MarkReplica].Source == zfs.SourceLocal && have[naming.MarkSource].Source != zfs.SourceLocal
+	if err != nil || moves || len(s.enclosing(p, have[zfs.PropMountpoint].Value)) > 0 {
 		return err
 	}
 	volume := have[zfs.PropMountpoint].Value == "-" || have[zfs.PropMountpoint].Value == ""
@@ -111,20 +112,13 @@ func unmountAlone(dataset string) {
 	}
 }
 
-// EndSparing undoes Spare for the listed file systems, of which the first contains the others, and for the volumes
-// below them. A dataset keeps the values that it would not inherit, such as readonly=off below a read-only copy.
+// EndSparing undoes Spare for the listed datasets. A dataset keeps the values that it would not inherit, such as
+// readonly=off below a read-only copy.
 func EndSparing(ctx context.Context, e Engine, list []zfs.Dataset) (err error) {
-	var names []string
-	if lister, ok := e.(volumeLister); ok && len(list) > 0 {
-		names, err = lister.Volumes(ctx, list[0].Name)
-	}
 	for _, d := range list {
 		if d.Local(zfs.PropSpared) != "" {
-			names = append(names, d.Name)
+			err = errors.Join(err, endSparing(ctx, e, d.Name))
 		}
-	}
-	for _, name := range names {
-		err = errors.Join(err, endSparing(ctx, e, name))
 	}
 	return err
 }
@@ -135,8 +129,8 @@ func endSparing(ctx context.Context, e Engine, name string) error {
 	if err != nil || own[zfs.PropSpared].Source != zfs.SourceLocal {
 		return err
 	}
-	above, err := e.Get(ctx, path.Dir(name), append(props, naming.MarkReplica)...)
-	if err != nil || above[naming.MarkReplica].Source == zfs.SourceLocal || above[naming.MarkReplica].Source == zfs.SourceInherited {
+	above, err := e.Get(ctx, path.Dir(name), append(props, naming.MarkPlace)...)
+	if err != nil || above[naming.MarkPlace].Source == zfs.SourceLocal || above[naming.MarkPlace].Source == zfs.SourceInherited {
 		return err // a member above it is given back later
 	}
 	set, _ := url.ParseQuery(own[zfs.PropSpared].Value) // a damaged mark leaves the values

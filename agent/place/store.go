@@ -26,9 +26,20 @@ type Place struct {
 	Tree string `json:"tree,omitempty"`
 	// Nested means that the path may lie in another dataset of the tree, so that it is not sealed.
 	Nested bool `json:"nested,omitempty"`
+	Kind   Kind `json:"kind,omitempty"`
 	// Properties is the argument of Furnish, in the form of a URL's query.
 	Properties string `json:"-"`
 }
+
+// Kind says which rights a place gives. The zero value gives all.
+type Kind string
+
+const (
+	// Source is the place of a dataset that is backed up. Its snapshots and marks may change, and nothing else.
+	Source Kind = "source"
+	// Inert is the place of a backup's copy. It has no path, and is never mounted.
+	Inert Kind = "inert"
+)
 
 // Record is a place that was granted.
 type Record struct {
@@ -36,6 +47,8 @@ type Record struct {
 	// GUID is the dataset's, and Found its own mountpoint, at the last claim.
 	GUID  zfs.GUID `json:"guid,omitempty"`
 	Found string   `json:"found,omitempty"`
+	// Volume is set for a Source that is one.
+	Volume bool `json:"volume,omitempty"`
 	// Original holds the NAME=VALUE pairs that give an existing dataset back. NAME=inherit stands for
 	// zfs inherit.
 	Original []string `json:"original,omitempty"`
@@ -45,6 +58,7 @@ type Record struct {
 
 // Engine is the part of the storage that a Store uses. It must run as root.
 type Engine interface {
+	Dataset(ctx context.Context, name string) (zfs.Dataset, error)
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 	Get(ctx context.Context, name string, props ...string) (map[string]zfs.Property, error)
 	Create(ctx context.Context, name string, props map[string]string, parents bool) error
@@ -70,6 +84,8 @@ type Config struct {
 	Unprivileged bool
 	// NoPaths means that the storage has no mountpoints.
 	NoPaths bool
+	// Secrets are the directories with tarn's own keys.
+	Secrets []string
 	// Taken returns the mountpoints of further replicas. Optional.
 	Taken func() []string
 	// Unsealed is called if the directory below a mountpoint cannot be sealed. If it is nil, none is sealed.
@@ -82,14 +98,18 @@ type Store struct {
 	change sync.Mutex               // serializes claims and releases
 	replay sync.Mutex               // serializes the mounts of Replay
 	all    atomic.Pointer[contents] // replaced, never modified
+	// sources are the places of kind Source, by replica. They are kept apart, so that no check of the others accepts them.
+	sources atomic.Pointer[sources]
 }
 
 // Open loads the record.
 func Open(cfg Config) (*Store, error) {
 	all, err := loadContents(cfg.Dir)
+	backedUp, unread := load[Record](filepath.Join(cfg.Dir, sourcesFile))
 	s := &Store{cfg: cfg}
 	s.all.Store(&all)
-	return s, err
+	s.sources.Store(newSources(backedUp))
+	return s, errors.Join(err, unread)
 }
 
 // Recorded returns the name under which the record in dir has a replica. The name is "" if another
@@ -126,8 +146,12 @@ func (s *Store) Paths() (dirs []string) {
 }
 
 // Check returns the error that Claim would return, and changes nothing.
-func (s *Store) Check(ctx context.Context, p Place) error {
-	_, err := s.examine(ctx, p)
+func (s *Store) Check(ctx context.Context, p Place) (err error) {
+	if p.Kind == Source {
+		_, err = s.examineSource(ctx, p)
+	} else {
+		_, err = s.examine(ctx, p)
+	}
 	return err
 }
 
@@ -139,8 +163,13 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 	if err := zfs.ValidateComponent(p.Replica); err != nil {
 		return err
 	}
+	if p.Kind == Source {
+		return s.claimSource(ctx, p)
+	}
 	earlier, known := s.records()[p.Replica]
-	p.Tree = cmp.Or(p.Tree, earlier.Tree)
+	if p.Tree, p.Kind = cmp.Or(p.Tree, earlier.Tree), cmp.Or(earlier.Kind, p.Kind); p.Kind == Inert {
+		p.Path = ""
+	}
 	found, err := s.examine(ctx, p)
 	if err == nil {
 		err = s.createParents(ctx, found.missing)
@@ -156,7 +185,7 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 	if same, ok := s.Of(p.Dataset); ok && !known && same.GUID == found.guid {
 		next.Original, known = same.Original, true // an orphan is taken in again
 	}
-	if !known && found.exists && !s.cfg.NoPaths {
+	if !known && found.exists && !s.cfg.NoPaths && p.Kind != Inert {
 		if next.Original, err = s.original(ctx, p.Dataset); err != nil {
 			return err
 		}
@@ -176,6 +205,9 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 func (s *Store) Recall(r Record) error {
 	s.change.Lock()
 	defer s.change.Unlock()
+	if r.Kind == Source {
+		return s.replaceSource(r.Replica, &r)
+	}
 	return s.replace(r.Replica, &r)
 }
 
@@ -185,7 +217,7 @@ func (s *Store) Release(ctx context.Context, replica string) error {
 	defer s.change.Unlock()
 	earlier, ok := s.records()[replica]
 	if !ok {
-		return nil
+		return s.releaseSource(replica)
 	}
 	s.reseal(earlier, Record{})
 	if earlier.Tree != "" && earlier.Dataset != "" {
@@ -254,31 +286,33 @@ func Allow(dir, dataset, mountpoint string, tree bool) error {
 	case path.Dir(dataset) == "." && !tree:
 		return fmt.Errorf("%s is a whole pool: name a dataset below it, or give -r", dataset)
 	}
-	file := filepath.Join(dir, allowedFile)
-	all, err := load[string](file)
-	if err != nil {
-		return err
-	}
-	if tree {
-		dataset += "/"
-	}
-	all[dataset] = mountpoint
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	return save(file, all)
+	return setAllowed(dir, allowedKey(dataset, tree), mountpoint)
 }
 
 // Disallow takes back Allow.
 func Disallow(dir, dataset string, tree bool) error {
+	return setAllowed(dir, allowedKey(dataset, tree), "")
+}
+
+func allowedKey(dataset string, tree bool) string {
+	if tree {
+		return dataset + "/"
+	}
+	return dataset
+}
+
+// setAllowed changes one entry of allowedFile, and removes it if the value is "".
+func setAllowed(dir, key, value string) error {
 	file := filepath.Join(dir, allowedFile)
 	all, err := load[string](file)
-	if err != nil {
+	if err != nil || all[key] == value {
 		return err
 	}
-	if tree {
-		dataset += "/"
+	if all[key] = value; value == "" {
+		delete(all, key)
 	}
-	delete(all, dataset)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
 	return save(file, all)
 }

@@ -46,6 +46,11 @@ const (
 	Defer Op = "defer"
 	// Spare keeps Place.Dataset, which has no copy, from inheriting tarn's properties, unless it is mounted in the tree.
 	Spare Op = "spare"
+	// Flush calls zfs.FlushVolume for the sources on the pool Place.Dataset.
+	Flush Op = "flush"
+	// CheckSecrets returns a Refusal if Place.Dataset, or with Place.Tree a dataset below it, has tarn's own keys and is not
+	// encrypted, unless root has consented to that.
+	CheckSecrets Op = "secrets"
 )
 
 // Do performs a task for the claimed replica of p.
@@ -64,6 +69,12 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.deferMount(ctx, p)
 	case op == Spare:
 		return s.spare(ctx, p)
+	case op == Flush:
+		return s.flushVolumes(p.Dataset)
+	case op == CheckSecrets:
+		return s.checkSecrets(ctx, p)
+	case r.Kind == Inert && (op == Mount || op == Replay):
+		return refusef("the copy of a backup is never mounted")
 	case r.Tree == "" || r.Dataset == "":
 		return refusef("replica %s has not claimed a dataset of a tree", p.Replica)
 	}
@@ -147,7 +158,11 @@ func (s *Store) createParents(ctx context.Context, missing []string) error {
 		if _, claimed := s.Of(parent); claimed {
 			return refusef("it waits for the copy %s above it", parent)
 		}
-		if err := s.cfg.Engine.Create(ctx, parent, map[string]string{zfs.PropCanMount: "off", naming.MarkContainer: "on"}, false); err != nil {
+		props := map[string]string{zfs.PropCanMount: "off", naming.MarkContainer: "on"}
+		if above, _ := s.cfg.Engine.Dataset(ctx, path.Dir(parent)); above.Encrypted && (!above.KeyLoaded || above.Local(naming.MarkInert) != "") {
+			props[zfs.PropEncryption] = "off" // it cannot inherit a key that is not loaded, or that streams replace
+		}
+		if err := s.cfg.Engine.Create(ctx, parent, props, false); err != nil {
 			return err
 		}
 	}
@@ -189,11 +204,6 @@ func (s *Store) move(ctx context.Context, r Record, to string) error {
 	return s.cfg.Engine.Rename(ctx, r.Dataset, to)
 }
 
-// volumeLister is an Engine that has volumes.
-type volumeLister interface {
-	Volumes(ctx context.Context, root string) ([]string, error)
-}
-
 func (s *Store) checkAside(replica, aside string) error {
 	if _, inBase := s.cfg.Bases[path.Dir(path.Dir(aside))]; !inBase || !strings.HasPrefix(path.Base(aside), replica+"-") {
 		return refusef("%s is no divergent copy of replica %s", aside, replica)
@@ -206,16 +216,9 @@ func (s *Store) reunite(ctx context.Context, r Record, aside string) error {
 		return err
 	}
 	list, err := s.cfg.Engine.Datasets(ctx, aside)
-	var names []string
-	if lister, ok := s.cfg.Engine.(volumeLister); ok && err == nil {
-		names, err = lister.Volumes(ctx, aside)
-	}
 	for _, d := range list {
-		names = append(names, d.Name)
-	}
-	for _, name := range names {
-		if path.Dir(name) == aside {
-			err = errors.Join(err, s.cfg.Engine.Rename(ctx, name, path.Join(r.Dataset, path.Base(name))))
+		if path.Dir(d.Name) == aside {
+			err = errors.Join(err, s.cfg.Engine.Rename(ctx, d.Name, path.Join(r.Dataset, path.Base(d.Name))))
 		}
 	}
 	return err

@@ -55,6 +55,9 @@ func (s *Server) noteAdoption(ctx context.Context, args []string) error {
 	if !slices.Contains(args, "tarn:managed-from="+dataset) || p.Owned(dataset) == nil || p.visible(dataset) != nil {
 		return nil
 	}
+	if p.Places.IsSource(dataset) {
+		return fmt.Errorf("%w: dataset %s is the source of a backup", ErrRefused, dataset)
+	}
 	if p.Places == nil || !p.Adopt {
 		return fmt.Errorf("%w: dataset %s is not below the base, and helper.adopt is not set in agent.toml", ErrRefused, dataset)
 	}
@@ -107,6 +110,11 @@ func (s *Server) beforeRename(ctx context.Context, args []string) error {
 	assignments := []string{"setuid=off", "devices=off"}
 	if p.inPlace(args[2]) {
 		assignments = append(slices.Clone(harmless), "canmount=noauto")
+	}
+	if volume, err := s.isVolume(ctx, args[1]); err != nil {
+		return err
+	} else if volume {
+		assignments = []string{noDevice}
 	}
 	for _, assignment := range assignments {
 		if _, err := s.zfs(ctx, "set", assignment, args[1]); err != nil {

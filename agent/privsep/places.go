@@ -43,11 +43,14 @@ func (p Policy) checkHarmless(dataset string, assignments []string) error {
 // place handles the verbs that check, claim and release a place.
 func (s *Server) place(ctx context.Context, asked call) (a answer, err error) {
 	store := s.config.Policy.Places
-	if store == nil || !slices.Contains([]int{3, 6, 7}, len(asked.Args)) {
+	if store == nil || !slices.Contains([]int{3, 6, 7, 8}, len(asked.Args)) {
 		return a, fmt.Errorf("%w: a place is a replica, a path and a dataset", ErrRefused)
 	}
-	args := append(slices.Clone(asked.Args), "", "", "", "")
-	p := place.Place{Replica: args[0], Path: args[1], Dataset: args[2], Tree: args[3], Nested: args[4] == "true", Properties: args[6]}
+	args := append(slices.Clone(asked.Args), "", "", "", "", "")
+	p := place.Place{Replica: args[0], Path: args[1], Dataset: args[2], Tree: args[3], Nested: args[4] == "true", Properties: args[6], Kind: place.Kind(args[7])}
+	if !slices.Contains([]place.Kind{"", place.Source, place.Inert}, p.Kind) {
+		return a, fmt.Errorf("%w: no place is of the kind %.40q", ErrRefused, p.Kind)
+	}
 	switch asked.Verb {
 	case verbPlaceCheck:
 		err = store.Check(ctx, p)
@@ -67,13 +70,17 @@ func (s *Server) place(ctx context.Context, asked call) (a answer, err error) {
 	return a, err
 }
 
-// screenFor returns the check of the first record of a stream into target. A full stream would create a
+// screenFor returns the check of the first record of the stream for zfs receive with args. A full stream would create a
 // dataset in place with its parent's properties, so those arrive below the base.
-func (s *Server) screenFor(ctx context.Context, target string) func(zfs.StreamHeader) error {
+func (s *Server) screenFor(ctx context.Context, args []string) func(zfs.StreamHeader) error {
+	target := args[len(args)-1]
 	dataset, _, _ := zfs.ValidateSnapshot(target) // Policy.Check has accepted it
 	return func(h zfs.StreamHeader) error {
 		if h.FromGUID == 0 && s.config.Policy.inPlace(dataset) {
 			return fmt.Errorf("%w: a full stream into %s, which is not below the base", ErrRefused, dataset)
+		}
+		if h.FromGUID == 0 && h.Volume && !slices.Contains(args, noDevice) {
+			return fmt.Errorf("%w: a volume needs %s", ErrRefused, noDevice)
 		}
 		return s.checkBase(ctx, target, h.FromGUID)
 	}
@@ -101,11 +108,14 @@ func (c Client) Do(ctx context.Context, op place.Op, p place.Place) error {
 
 func (c Client) place(ctx context.Context, verb string, op place.Op, p place.Place) error {
 	args := []string{p.Replica, p.Path, p.Dataset}
-	if p.Tree != "" || op != "" {
+	if p.Tree != "" || op != "" || p.Kind != "" {
 		args = append(args, p.Tree, strconv.FormatBool(p.Nested), string(op))
 	}
-	if p.Properties != "" {
+	if p.Properties != "" || p.Kind != "" {
 		args = append(args, p.Properties)
+	}
+	if p.Kind != "" {
+		args = append(args, string(p.Kind))
 	}
 	a, err := c.do(ctx, call{Verb: verb, Args: args})
 	if a.Obstacle != "" {

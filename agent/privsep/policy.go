@@ -126,7 +126,24 @@ func (p Policy) below(dataset string) error {
 	return nil
 }
 
+// snapshotted is like Owned, and also accepts the source of a backup. It is the check for snapshots, bookmarks and marks.
+func (p Policy) snapshotted(dataset string) error {
+	if p.Places.IsSource(dataset) {
+		return nil
+	}
+	return p.Owned(dataset)
+}
+
 func (p Policy) snapshot(full string) error {
+	dataset, _, err := zfs.ValidateSnapshot(full)
+	if err != nil {
+		return err
+	}
+	return p.snapshotted(dataset)
+}
+
+// ownSnapshot is the check for a snapshot that a command uses to change a dataset, or to show its files.
+func (p Policy) ownSnapshot(full string) error {
 	dataset, _, err := zfs.ValidateSnapshot(full)
 	if err != nil {
 		return err
@@ -139,7 +156,7 @@ func (p Policy) bookmark(full string) error {
 	if err != nil {
 		return err
 	}
-	return p.Owned(dataset)
+	return p.snapshotted(dataset)
 }
 
 // mounts returns the directory below which a pool's replicas are mounted.

@@ -15,7 +15,7 @@ var natives = map[string]func(p Policy, value string) error{
 	"quota": amount, "refquota": amount, "reservation": amount, "refreservation": amount, "readonly": enum("on", "off"),
 	"canmount": enum("off", "noauto"), "overlay": enum("on"), "zoned": enum("off"), "setuid": enum("off"), "devices": enum("off"),
 	"sharenfs": enum("off"), "sharesmb": enum("off"), "encryption": word,
-	"keyformat": enum("raw"), zfs.PropSystemdIgnore: enum("on", "off"),
+	"keyformat": enum("raw"), zfs.PropVolMode: enum("none"), zfs.PropSystemdIgnore: enum("on", "off"),
 	"keylocation": func(p Policy, v string) error {
 		if v == "prompt" {
 			return nil

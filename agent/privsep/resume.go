@@ -2,6 +2,7 @@ package privsep
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -33,7 +34,13 @@ func (s *Server) checkResumeToken(ctx context.Context, token string) error {
 		return fmt.Errorf("%w: resume token: %w", ErrRefused, err)
 	}
 	dataset, _, _ := strings.Cut(info.ToName, "@")
-	return s.onlyBelow(ctx, "resume token", dataset, info.ToGUID)
+	check := func(snapshot string) error {
+		if err := s.config.Policy.snapshot(snapshot); err != nil || info.Flags.Raw {
+			return err
+		}
+		return s.checkPlainSend(ctx, snapshot)
+	}
+	return cmp.Or(check(info.ToName), s.checkHolders(ctx, "resume token", dataset, info.ToGUID, check))
 }
 
 // checkBase makes sure that an incremental stream's base snapshot (GUID 0 for a full stream) is below
@@ -44,12 +51,12 @@ func (s *Server) checkBase(ctx context.Context, target string, base zfs.GUID) er
 		return nil
 	}
 	dataset, _, _ := strings.Cut(target, "@")
-	return s.onlyBelow(ctx, "increment", dataset, base)
+	return s.checkHolders(ctx, "increment", dataset, base, s.config.Policy.ownSnapshot)
 }
 
-// onlyBelow returns an error if zfs could resolve guid to a snapshot outside of the base. If dataset
+// checkHolders returns an error if zfs could resolve guid to a snapshot that check refuses. If dataset
 // itself has the snapshot, zfs picks that one. Otherwise the whole pool is searched.
-func (s *Server) onlyBelow(ctx context.Context, what, dataset string, guid zfs.GUID) error {
+func (s *Server) checkHolders(ctx context.Context, what, dataset string, guid zfs.GUID, check func(snapshot string) error) error {
 	// An error here may only mean that the dataset no longer exists.
 	if list, err := s.snapshotsOf(ctx, dataset, "-d", "1"); err == nil && len(snapshotsWithGUID(list, guid)) > 0 {
 		return nil
@@ -60,7 +67,7 @@ func (s *Server) onlyBelow(ctx context.Context, what, dataset string, guid zfs.G
 		return err
 	}
 	for _, name := range snapshotsWithGUID(list, guid) {
-		if err := s.config.Policy.snapshot(name); err != nil {
+		if err := check(name); err != nil {
 			return fmt.Errorf("%w: %s: its snapshot is %.300q: %w", ErrRefused, what, name, err)
 		}
 	}

@@ -94,8 +94,7 @@ func (s *screen) end() error {
 
 // receiveScreened runs zfs receive with a screen in front of its input.
 func (s *Server) receiveScreened(ctx context.Context, conn *net.UnixConn, cmd *exec.Cmd, files []*os.File) error {
-	target := cmd.Args[len(cmd.Args)-1]
-	screen, err := newScreen(files, s.screenFor(ctx, target))
+	screen, err := newScreen(files, s.screenFor(ctx, cmd.Args))
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -15,6 +16,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/mirror"
+	"tarn/agent/place"
 	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -248,6 +250,12 @@ func (s *Server) allow(ctx context.Context, asked call) (changes bool, err error
 	if token, ok := resumeToken(asked.Args); ok {
 		return changes, s.checkResumeToken(ctx, token)
 	}
+	switch args := asked.Args; {
+	case len(args) > 0 && args[0] == "send" && !slices.Contains(args, "-w"):
+		return changes, s.checkPlainSend(ctx, args[len(args)-1])
+	case len(args) > 0 && args[0] == "clone":
+		return changes, s.checkCloneOrigin(ctx, args)
+	}
 	return changes, s.beforeRename(ctx, asked.Args)
 }
 
@@ -322,7 +330,8 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 		return a, true, zfs.Unmount(asked.Args[0])
 	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease, verbPlaceDo:
 		a, err = s.place(ctx, asked)
-		return a, asked.Verb != verbPlaceCheck, err
+		routine := asked.Verb == verbPlaceDo && len(asked.Args) == 6 && asked.Args[5] == string(place.Flush)
+		return a, asked.Verb != verbPlaceCheck && !routine, err
 	case verbTargetStart, verbTargetStop:
 		return a, true, s.target(ctx, asked)
 	case verbRoot:

@@ -31,13 +31,13 @@ var zfsVerbs = map[string]verb{
 	"set":     {true, Policy.checkSet},
 	"inherit": {true, Policy.checkInherit},
 	"mount": {true, func(p Policy, args []string) error {
-		return checkArgs(args, options{"-o": checkMountOptions}, one(p.orAdopted(p.is(kindReplica))))
+		return checkArgs(args, options{"-o": checkMountOptions}, one(p.mayMount))
 	}},
 	"unmount": {true, func(p Policy, args []string) error {
 		return checkArgs(args, options{"-f": nil}, one(p.orAdopted(p.Owned)))
 	}},
 	"snapshot":   {true, func(p Policy, args []string) error { return checkArgs(args, nil, each(p.snapshot)) }},
-	"rollback":   {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.snapshot)) }},
+	"rollback":   {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.ownSnapshot)) }},
 	"hold":       {true, Policy.checkHold},
 	"release":    {true, Policy.checkHold},
 	"bookmark":   {true, Policy.checkBookmark},
@@ -206,7 +206,10 @@ func (p Policy) checkCreate(args []string) error {
 }
 
 func (p Policy) checkClone(args []string) error {
-	return checkArgs(args, options{"-o": p.assignment}, two(p.snapshot, func(dataset string) error {
+	return checkArgs(args, options{"-o": p.assignment}, two(p.ownSnapshot, func(dataset string) error {
+		if slices.Contains(args, noDevice) { // checkCloneOrigin makes sure that it is a volume
+			return p.is(kindReplica, kindKept)(dataset)
+		}
 		return errors.Join(p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args), p.checkHarmless(dataset, args))
 	}))
 }
@@ -252,6 +255,9 @@ func (p Policy) checkSet(args []string) error {
 			return errors.New("properties and a dataset are needed")
 		}
 		dataset := args[len(args)-1]
+		if p.Places.IsSource(dataset) {
+			return each(markOfSource)(args[:len(args)-1])
+		}
 		changes := slices.DeleteFunc(slices.Clone(args[:len(args)-1]), func(a string) bool { return slices.Contains(p.originals(dataset), a) })
 		// A replica that tarn created is given back in place, and is then mounted at boot like any
 		// dataset.
@@ -270,6 +276,12 @@ func (p Policy) checkInherit(args []string) error {
 		}
 		if len(args) != 2 {
 			return fmt.Errorf("%d arguments, two are needed", len(args))
+		}
+		if p.Places.IsSource(args[1]) {
+			return markOfSource(args[0] + "=")
+		}
+		if args[0] == zfs.PropVolMode {
+			return errors.New("a volume gets no device")
 		}
 		if (args[0] == "readonly" || args[0] == "mountpoint") && p.adopted(args[1]) {
 			return nil
@@ -311,7 +323,7 @@ func (p Policy) checkReceive(args []string) error {
 	}
 	return checkArgs(args, options{"-u": nil, "-s": nil, "-o": p.assignment}, one(func(name string) error {
 		dataset, _, _ := strings.Cut(name, "@")
-		return errors.Join(p.snapshot(name), p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args))
+		return errors.Join(p.ownSnapshot(name), p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args))
 	}))
 }
 

@@ -70,6 +70,8 @@ const (
 	doMove            kind = "repeat a rename"
 	doDropPlaceholder kind = "destroy placeholder"
 	doReunite         kind = "take children back"
+	doReadKey         kind = "look for a changed key"
+	doCheckSecrets    kind = "look for tarn's own keys"
 )
 
 // action is the next thing to do. The fields that a kind does not need are zero.

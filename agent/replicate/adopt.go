@@ -92,14 +92,23 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 		}
 	}
 	own := map[string]string{naming.MarkShare: w.cfg.ShareID, naming.MarkReplica: w.cfg.ReplicaID}
-	if w.s.a.GetKeepsEarlier() {
-		versions, err := w.cfg.Engine.Versions(ctx, d.Name)
-		if err != nil {
-			return fmt.Errorf("list snapshots: %w", err)
-		}
-		own[naming.MarkEarlier] = strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10)
+	if err := w.addEarlier(ctx, d.Name, own); err != nil {
+		return err
 	}
 	return w.cfg.Engine.Set(ctx, d.Name, own)
+}
+
+// addEarlier adds naming.MarkEarlier to the marks of a dataset that is being adopted, if its snapshots have to stay.
+func (w *Worker) addEarlier(ctx context.Context, dataset string, marks map[string]string) error {
+	if !w.s.a.GetKeepsEarlier() {
+		return nil
+	}
+	versions, err := w.cfg.Engine.Versions(ctx, dataset)
+	if err != nil {
+		return fmt.Errorf("list snapshots: %w", err)
+	}
+	marks[naming.MarkEarlier] = strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10)
+	return nil
 }
 
 // adoptDataset completes an adoption. The dataset is unmounted, unless it is an active replica in place.
@@ -108,7 +117,13 @@ func (w *Worker) adoptDataset(ctx context.Context) error {
 	if w.s.following() {
 		role = inventory.RoleReplica
 	}
-	if err := w.home().Adopt(ctx, d, w.newMarks(role).Properties(), role == inventory.RolePrimary); err != nil {
+	marks := w.newMarks(role).Properties()
+	if w.s.kind() != "" { // it has no record
+		if err := w.addEarlier(ctx, d.Name, marks); err != nil {
+			return err
+		}
+	}
+	if err := w.home().Adopt(ctx, d, marks, role == inventory.RolePrimary); err != nil {
 		return err
 	}
 	w.s.released = w.s.formerFree

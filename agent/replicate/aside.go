@@ -160,7 +160,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 	}
 	m := w.newMarks(inventory.RoleReplica)
 	m.Epoch = max(m.Epoch, inventory.MarksOf(*w.s.f.moved).Epoch)
-	props := restingProps(m)
+	props := home.Fit(restingProps(m), *w.s.f.moved)
 	maps.Copy(props, w.home().NewProperties())
 	if err := w.keepMountProps(ctx, moved, props); err != nil {
 		return err
@@ -207,14 +207,14 @@ func (w *Worker) finishAside(ctx context.Context) error {
 	} else if err := w.liftQuotas(ctx, *w.s.f.moved); err != nil {
 		return err
 	}
-	if moved := *w.s.f.moved; moved.Local(naming.MarkWas) != "" || w.s.inPlace() { // mounted at the adopted path, it would hide the replica
+	if moved := *w.s.f.moved; !moved.Volume && (moved.Local(naming.MarkWas) != "" || w.s.inPlace()) { // mounted at the adopted path, it would hide the replica
 		if err := zfs.Ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
 			return fmt.Errorf("give up the replica's path: %w", err)
 		}
 	}
-	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, map[string]string{
+	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, home.Fit(map[string]string{
 		naming.MarkRole: inventory.RoleDivergent, naming.MarkOp: inventory.NoOp, naming.MarkSince: time.Now().UTC().Format(time.RFC3339), naming.MarkBase: w.s.f.common().String(),
 		naming.MarkEpoch: strconv.FormatUint(w.s.writtenEpoch(inventory.MarksOf(*w.s.f.moved)), 10),
 		zfs.PropQuota:    none, zfs.PropRefQuota: none, zfs.PropReadOnly: on, zfs.PropCanMount: noauto,
-	})
+	}, *w.s.f.moved))
 }

@@ -9,6 +9,7 @@ import (
 	"path"
 	"strconv"
 
+	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
@@ -69,7 +70,7 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 // marks come first, so that a dataset of that name always has them. If it replaces an adopted dataset,
 // it inherits that dataset's path and the record for giving it back.
 func (w *Worker) installStaging(ctx context.Context) error {
-	props := restingProps(w.newMarks(inventory.RoleReplica))
+	props := home.Fit(restingProps(w.newMarks(inventory.RoleReplica)), *w.s.f.staging)
 	maps.Copy(props, w.s.f.managed())
 	maps.Copy(props, w.home().NewProperties())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }

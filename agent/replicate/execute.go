@@ -38,6 +38,10 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.copyProperties(ctx)
 	case doExamineTail:
 		return w.examineTail(ctx)
+	case doReadKey:
+		return w.readKey(ctx)
+	case doCheckSecrets:
+		return w.checkSecrets(ctx)
 	case doMount, doUnmount, doWritable, doReadOnly, doMark, doKeepFlags, doQuota:
 		return w.change(ctx, a)
 	}

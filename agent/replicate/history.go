@@ -12,7 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/place"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -61,14 +63,23 @@ func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv
 	states := statesOf(versions, w.view.lastState, w.assigned.GetRole())
 	w.mu.Unlock()
 	states, _ = retention.Redated(states, cmp.Or(q.GetNow(), timestamppb.Now()).AsTime())
+	if q.GetConsistent() {
+		states = slices.DeleteFunc(states, func(v zfs.Version) bool { return !naming.IsMarked(v.Name) })
+	}
 	answer := &tarnv1.HistoryAnswer{Total: int32(len(states))}
+	if q.GetAt() != nil && inventory.AssignedKind(w.newestAssignment()) == place.Inert { // a clone may follow
+		d, _ := w.cfg.Engine.Dataset(ctx, w.l.dataset()) // the clone reports a failure
+		if answer.Volume = d.Volume; d.Encrypted && !d.KeyLoaded {
+			answer.LockedRoot = d.EncryptionRoot
+		}
+	}
 	if q.GetAt() != nil && len(states) > 0 {
 		i := len(states) - 1
 		// Skip another tool's empty snapshots: taken on a lagging secondary, they hold older data than
 		// their time suggests.
 		for ; i > 0; i-- {
 			n, counted := written[states[i].GUID]
-			if empty := counted && n == 0 && naming.IsForeign(states[i].Name); !empty && !states[i].Creation.After(q.GetAt().AsTime()) {
+			if empty := counted && n == 0 && makerOf(states[i].Name) == tarnv1.StateMaker_STATE_MAKER_OTHER_TOOL; !empty && !states[i].Creation.After(q.GetAt().AsTime()) {
 				break
 			}
 		}
@@ -87,6 +98,8 @@ func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv
 
 func makerOf(name string) tarnv1.StateMaker {
 	switch {
+	case naming.IsMarked(name):
+		return tarnv1.StateMaker_STATE_MAKER_MARK
 	case naming.IsForeign(name):
 		return tarnv1.StateMaker_STATE_MAKER_OTHER_TOOL
 	case strings.HasPrefix(name, naming.UserPrefix):

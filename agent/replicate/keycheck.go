@@ -23,7 +23,7 @@ const keyRetryEvery = time.Minute
 type keyWatch struct {
 	file     keyFile
 	seen     time.Time // when the key's status was last read
-	renewals uint64    // counts the snapshots that were requested to replicate a changed key
+	renewals uint64    // changes with each snapshot that is requested to replicate a changed key
 }
 
 // keyFile is the result of the last check of the key file.
@@ -37,7 +37,7 @@ type keyFile struct {
 
 // untilKeyTry returns the time until the key file must be checked again.
 func (w *Worker) untilKeyTry(now time.Time) time.Duration {
-	if w.s.a == nil || !w.s.a.GetEncrypted() || w.s.f.ds == nil || w.s.locked() || w.cfg.Keys == nil {
+	if w.s.a == nil || !w.s.needsKey() || w.s.f.ds == nil || w.s.locked() || w.cfg.Keys == nil {
 		return keyRetryEvery
 	}
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && (w.s.export == nil || !w.s.export.active) {

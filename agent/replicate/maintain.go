@@ -12,6 +12,7 @@ import (
 
 	"tarn/agent/catalog"
 	"tarn/agent/inventory"
+	"tarn/agent/naming"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -150,7 +151,8 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 		return false
 	}
 	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) || d.Quota != ds.Quota || d.RefQuota != ds.RefQuota ||
-		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks
+		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks ||
+		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot || d.RefReservation != ds.RefReservation
 }
 
 // prune updates the holds and destroys the snapshots that retention does not keep.

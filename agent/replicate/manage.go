@@ -32,7 +32,7 @@ func (s *state) marked(m inventory.Marks) bool { return m.Are(s.a.GetReplicaId()
 
 func (s *state) terms() adoption.Terms {
 	return adoption.Terms{
-		Base: s.l.root(), Replica: s.a.GetReplicaId(), Path: s.a.GetPath(), SizeGiB: s.a.GetSizeGib(), InPlace: s.inPlace(), InTree: s.inTree(), Member: s.isMember(),
+		Base: s.l.root(), Replica: s.a.GetReplicaId(), Path: s.a.GetPath(), SizeGiB: s.a.GetSizeGib(), InPlace: s.inPlace(), InTree: s.inTree(), Member: s.isMember(), Kind: s.kind(),
 		Secondary: s.following(), Encrypted: s.a.GetEncrypted(), TakesOrphan: s.a.GetTakesOrphan(), Unrelated: s.unrelated,
 	}
 }
@@ -61,11 +61,11 @@ func adoptionRules(s *state) []rule {
 		must(s.following() && s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 		must(s.following() && !s.compared && !replaced, do(doCompare)),
 		// Without a lease, the rules of an active replica would unmount it at once.
-		must(staying && !s.lease, do(doIdle)),
+		must(staying && !s.lease && !s.isSource(), do(doIdle)),
 		must(s.unclaimed(), do(doClaim)),
-		must(!s.recorded(), do(doRecord)),
+		must(!s.recorded() && s.kind() == "", do(doRecord)),
 		must(s.place.path != "" && inventory.IsLegacyMount(f.Dataset), do(doLeaveLegacy)),
-		must(!staying && (f.Mounted || !s.formerFree), do(doFree)),
+		must(!staying && !f.Volume && (f.Mounted || !s.formerFree), do(doFree)),
 		must(true, do(doAdoptDataset)),
 	}
 }
@@ -92,13 +92,13 @@ func releaseRules(s *state) []rule {
 	under := f.former != nil && s.marked(f.former.Marks)
 	taken := f.former != nil && !under
 	// The active replica in place, and a dataset whose adoption did not end, stay mounted.
-	stays := s.inPlace() && (f.marks.Role == inventory.RolePrimary || f.marks.Role == "")
+	stays := s.inPlace() && (f.marks.Role == inventory.RolePrimary || f.marks.Role == "") || s.isSource()
 	return []rule{
 		must(s.inPlace() && f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{f.away, s.l.dataset()})),
 		must(mine && s.unclaimed(), do(doClaim)),
 		must(mine && s.reachable(), do(doUnexport)),
 		must(mine && s.open() && !stays, do(doUnmount)),
-		must(mine && s.token(), do(doAbort)),
+		must(mine && s.token() && !s.isSource(), do(doAbort)),
 		must(mine && !s.untied && (!stays || f.marks.Role != ""), do(doUntie)),
 		must(mine && from != "" && taken, refuseManaging(adoption.Obstaclef("the name %s is taken: rename that dataset, then the share's can have it back", from))),
 		must(mine && from != "" && f.orphan, refuseManaging(adoption.Obstaclef("%s does not exist any more: create it, then %s can be put back", path.Dir(from), from))),

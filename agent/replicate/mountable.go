@@ -28,8 +28,8 @@ func (s *state) formerPath() string {
 // adoption. A path that the engine rejected is not tried again in this episode.
 func (s *state) misplaced() bool {
 	d := s.f.ds
-	if d == nil || d.Mounted || d.Mountpoint == "" {
-		return d != nil && !d.Mounted
+	if d == nil || d.Mounted || d.Mountpoint == "" || s.kind() != "" {
+		return d != nil && !d.Mounted && s.kind() == ""
 	}
 	// The copy of a member gets its path at its promotion, so that it can go on inheriting it through renames.
 	want := s.formerPath()

@@ -27,13 +27,15 @@ type subscription struct {
 // be snapshotted, because it is not active or its marks do not say so yet.
 func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	a, f := w.s.a, &w.s.f
-	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.Role != inventory.RolePrimary || f.marks.Epoch != a.GetEpoch() || w.leftAlone() || a.GetPaused() {
+	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.Role != inventory.RolePrimary || f.marks.Epoch != a.GetEpoch() || w.leftAlone() || a.GetPaused() ||
+		w.s.isSource() && w.s.unclaimed() {
 		return cadence.Tracked{}, false
 	}
 	t = cadence.Tracked{
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
 		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.key.renewals, InPlace: w.s.inPlace(),
+		Volume: f.ds.Volume,
 	}
 	if slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
 		t.Group = a.GetGroupId()
@@ -76,7 +78,7 @@ func peerResyncs(a *tarnv1.Assignment) map[string]uint64 {
 // noticeTracking marks the facts as stale if the cadence has found the dataset unexpectedly unmounted.
 func (w *Worker) noticeTracking() {
 	t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
-	if !ok || t.Listed.IsZero() {
+	if !ok || t.Listed.IsZero() || w.s.isSource() {
 		return
 	}
 	if w.s.f.ds.Mounted && !t.Mounted && t.Listed.After(w.s.mountedAt) {

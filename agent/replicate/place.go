@@ -21,12 +21,12 @@ import (
 // plane then assigns that name to a new worker.
 
 // home returns the place where the replica's dataset lives.
-func (w *Worker) home() home.Home { return w.homeIn(w.s.a.GetGroupId()) }
+func (w *Worker) home() home.Home { return w.homeIn(w.s.a.GetGroupId(), w.s.kind()) }
 
 // homeIn is home for any goroutine. tree is the id of the replica's group.
-func (w *Worker) homeIn(tree string) home.Home {
+func (w *Worker) homeIn(tree string, kind place.Kind) home.Home {
 	return home.Of(home.Config{
-		Engine: w.cfg.Engine, Places: w.cfg.Places, Base: w.l.root(), Replica: w.l.replica, Dataset: w.l.place, Tree: tree,
+		Engine: w.cfg.Engine, Places: w.cfg.Places, Base: w.l.root(), Replica: w.l.replica, Dataset: w.l.place, Tree: tree, Kind: kind,
 		Unprivileged: w.cfg.Unprivileged, NoPaths: w.cfg.Lacks.MountProperties, BeforeRename: w.pauseClones,
 	})
 }
@@ -53,7 +53,7 @@ func (s *state) inPlace() bool { return s.l.place != "" }
 func (s *state) adoptionPending(d zfs.Dataset) bool {
 	m := inventory.MarksOf(d)
 	return s.inPlace() && s.a.GetManagedFrom() != "" && !s.a.GetEstablished() && s.a.GetRole() != tarnv1.Role_ROLE_RELEASING &&
-		(m.Replica != s.l.replica || m.Role == "" || d.Local(naming.MarkPlace) == "")
+		(m.Replica != s.l.replica || m.Share != s.l.share || m.Role == "" || d.Local(naming.MarkPlace)+d.Local(naming.MarkSource) == "")
 }
 
 // placed returns the dataset under the replica's name, adopted or not, or a zero Dataset.
@@ -67,7 +67,12 @@ func (s *state) placed() zfs.Dataset {
 	return zfs.Dataset{}
 }
 
-func (s *state) wantedPath() string { return adoption.PathFor(s.placed(), s.a.GetPath()) }
+func (s *state) wantedPath() string {
+	if s.kind() != "" {
+		return ""
+	}
+	return adoption.PathFor(s.placed(), s.a.GetPath())
+}
 
 func (s *state) unclaimed() bool { return s.inPlace() && !s.place.granted }
 
@@ -115,6 +120,8 @@ func (w *Worker) movedTo() *tarnv1.Place {
 	s, d := &w.s, w.s.f.ds
 	switch {
 	case !s.inPlace():
+	case s.f.away != "" && !strings.HasPrefix(s.f.away, w.l.root()+"/") && s.kind() != "":
+		return &tarnv1.Place{Dataset: s.f.away}
 	case s.f.away != "" && !strings.HasPrefix(s.f.away, w.l.root()+"/"):
 		return &tarnv1.Place{Dataset: s.f.away, Path: s.f.awayPath}
 	case d == nil || !d.Mounted || !s.own() || s.a.GetPath() == "":

@@ -12,6 +12,7 @@ import (
 	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/place"
 	"tarn/agent/properties"
 	"tarn/agent/stream"
 	"tarn/zfs"
@@ -47,7 +48,8 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 type pullJob struct {
 	req    stream.Request
 	target string
-	raw    bool
+	// raw and volumes are those of zfs.ReceiveRequest.
+	raw, volumes bool
 	// known holds the target's versions as last listed.
 	known zfs.History
 	// askProperties makes the pull request the share's properties first. setProperties makes the
@@ -57,7 +59,7 @@ type pullJob struct {
 
 func (w *Worker) job(a action, target string) pullJob {
 	p := &w.s.props
-	job := pullJob{req: w.request(a), target: target, raw: w.s.a.GetEncrypted()}
+	job := pullJob{req: w.request(a), target: target, raw: w.s.a.GetEncrypted(), volumes: w.s.kind() == place.Inert}
 	job.req.Flags, job.req.Unfit.GUID = cmp.Or(w.s.lighter, job.req.Flags), w.unfit
 	if a.kind == doPullStaging {
 		job.askProperties, job.setProperties = true, !w.s.bareStream
@@ -94,7 +96,7 @@ func (w *Worker) request(a action) stream.Request {
 // arrived.
 func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	r.begun, r.source = time.Now(), job.req.Source.GetReplicaId()
-	receive := zfs.ReceiveRequest{Raw: job.raw, Resumable: true, Properties: map[string]string{}}
+	receive := zfs.ReceiveRequest{Raw: job.raw, Volumes: job.volumes, Resumable: true, Properties: map[string]string{}}
 	if r.properties, r.err = w.beforePull(ctx, job, &receive); r.err != nil {
 		return r
 	}

@@ -50,8 +50,6 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 // name now.
 func (w *Worker) readDataset(ctx context.Context, l layout, f *facts) (err error) {
 	switch f.ds, err = w.dataset(ctx, l.dataset()); {
-	case err != nil && w.s.inPlace() && errors.Is(err, zfs.ErrInvalid) && !w.s.a.GetEstablished(): // a volume
-		err = nil
 	case err != nil:
 		f.ds, err = w.readUnmeasured(ctx, l, err)
 	case f.ds == nil:
@@ -263,16 +261,17 @@ func (s *state) needsFormer(ds *zfs.Dataset) bool {
 
 // readFormer reads the dataset under the ManagedFrom name into f: the one to adopt, or the one that
 // occupies the name to which this replica is given back.
-func (w *Worker) readFormer(ctx context.Context, f *facts) error {
+func (w *Worker) readFormer(ctx context.Context, f *facts) (err error) {
 	from := cmp.Or(w.l.place, w.s.a.GetManagedFrom())
 	if !w.s.needsFormer(f.ds) || zfs.ValidateDataset(from) != nil {
 		return nil
 	}
-	parent, err := w.dataset(ctx, path.Dir(from))
-	if err != nil {
-		return err
+	if strings.Contains(from, "/") {
+		parent, err := w.dataset(ctx, path.Dir(from))
+		if f.orphan = parent == nil; err != nil {
+			return err
+		}
 	}
-	f.orphan = parent == nil
 	f.former, err = adoption.Look(ctx, w.cfg.Engine, w.l.root(), from, w.cfg.Assigned)
 	return err
 }

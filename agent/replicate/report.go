@@ -25,6 +25,7 @@ func (w *Worker) report() {
 	w.mu.Lock()
 	w.view.report, w.view.head, w.view.flags = r, zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
 	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
+	w.view.mayLeaveSite = w.s.source.mayLeaveSite
 	w.view.earlier, w.view.quota = w.s.f.earlier, w.s.f.ds != nil && w.s.f.ds.Quota > 0
 	w.mu.Unlock()
 	if proto.Equal(r, w.last) {
@@ -59,14 +60,14 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 // describe adds the fields that require an existing dataset to the report.
 func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	f, n := &w.s.f, w.s.head()
-	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && w.s.lease && f.ds.Mounted &&
-		!f.ds.ReadOnly && w.s.exported(false)
+	served := w.s.lease && f.ds.Mounted && !f.ds.ReadOnly && w.s.exported(false)
+	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && (served || w.s.isSource() && !w.s.unclaimed())
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
 	r.History.WaitingStates = int32(w.upkeep.waiting)
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(n.Creation)
 	}
-	if f.ds.Mounted {
+	if f.ds.Mounted && !w.s.isSource() { // the mounts of a source are not tarn's
 		r.Mountpoint = f.ds.Mountpoint
 	}
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
@@ -90,7 +91,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 
 // describeKey adds to the report whether this host has the key to serve an encrypted share.
 func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
-	if !w.s.a.GetEncrypted() || w.s.f.ds == nil {
+	if !w.s.needsKey() || w.s.f.ds == nil {
 		return
 	}
 	if w.cfg.Keys != nil {
@@ -162,6 +163,8 @@ func (w *Worker) ready() bool {
 func (w *Worker) accessRevision() uint64 {
 	e := w.s.export
 	switch {
+	case w.s.f.ds != nil && w.s.kind() != "":
+		return w.s.a.GetExports().GetRevision()
 	case w.s.f.ds == nil || e == nil:
 		return 0
 	case e.active:
@@ -226,6 +229,9 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	if len(w.s.differing()) > 0 {
 		return w.propertiesReport()
 	}
+	if thick := w.thickVolumeReport(); thick != nil {
+		return thick
+	}
 	var worst *failure
 	var of kind
 	for k, f := range w.failures {
@@ -286,6 +292,12 @@ func (w *Worker) childReport() *tarnv1.ReplicaError {
 	below := w.child()
 	if below == "" || w.s.inTree() {
 		return nil
+	}
+	if w.s.kind() != "" {
+		return &tarnv1.ReplicaError{
+			Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, Retrying: true,
+			Message: fmt.Sprintf("dataset %s was made below the backup's, and gets no copy. Move it elsewhere, or unmanage the backup and make it anew with -r", below),
+		}
 	}
 	out := path.Join(w.l.pool, path.Base(below))
 	return &tarnv1.ReplicaError{

@@ -76,10 +76,13 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 
 // rollbackReport returns the error report for a secondary whose source was rolled back.
 func (w *Worker) rollbackReport() *tarnv1.ReplicaError {
+	way := fmt.Sprintf("To go on from them: `tarn replica promote %s --force --reason 'mistaken rollback'`", cmp.Or(w.s.a.GetGroupReplicaId(), w.cfg.ReplicaID))
+	if w.s.kind() != "" {
+		way = fmt.Sprintf("To get them back: `tarn recover %s --from HOST`, with this copy's host", w.cfg.ShareID)
+	}
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK, Since: timestamppb.New(w.s.aheadSince), Retrying: true,
-		Message: fmt.Sprintf("the active replica was rolled back, and this copy has the newer data, up to %s. To go on from them: "+
-			"`tarn replica promote %s --force --reason 'mistaken rollback'`. To keep the rollback, write to the share: the newer data are then kept aside",
-			w.s.head().Creation.UTC().Format(time.RFC3339), cmp.Or(w.s.a.GetGroupReplicaId(), w.cfg.ReplicaID)),
+		Message: fmt.Sprintf("the active replica was rolled back, and this copy has the newer data, up to %s. %s. "+
+			"To keep the rollback, write to the share: the newer data are then kept aside", w.s.head().Creation.UTC().Format(time.RFC3339), way),
 	}
 }

@@ -66,6 +66,7 @@ func (w *Worker) round(ctx context.Context) {
 		}
 		w.lookForKey()
 		w.tryKeyFile(ctx)
+		w.watchKey()
 		w.takeListing()
 		if w.cfg.Damage != nil {
 			w.s.damage = w.cfg.Damage(w.l.dataset())
@@ -200,7 +201,7 @@ func (w *Worker) keyDue(now time.Time) bool {
 	if w.s.locked() && w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 		every = keyEvery / 2 // each wake-up after keyEvery counts
 	}
-	return w.s.a.GetEncrypted() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.key.seen) > every
+	return w.s.needsKey() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.key.seen) > every
 }
 
 // lookForKey sets state.keyErr to the reason why a locked dataset's key cannot be loaded, or to nil.
@@ -314,7 +315,7 @@ func (w *Worker) obstructed() bool {
 	}
 	_, unfit := errors.AsType[adoption.Obstacle](w.refusal.err)
 	_, renamed := errors.AsType[renamedAway](w.refusal.err)
-	for _, byHand := range []error{errMissing, errForeign, errNotEncrypted, errEncrypted, errInherited} {
+	for _, byHand := range []error{errMissing, errSourceMissing, errForeign, errNotEncrypted, errEncrypted, errInherited} {
 		unfit = unfit || errors.Is(w.refusal.err, byHand)
 	}
 	return unfit || renamed
@@ -340,6 +341,9 @@ func (w *Worker) sleepTime(now time.Time) time.Duration {
 	}
 	if w.s.a != nil && w.s.locked() {
 		wait = min(wait, keyEvery)
+	}
+	if w.readsKey() {
+		wait = min(wait, w.keyPause())
 	}
 	if w.resync.open() {
 		wait = min(wait, lookAgain)

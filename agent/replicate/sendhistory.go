@@ -88,7 +88,7 @@ func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, now, sparseFrom ti
 	past := map[zfs.GUID]bool{}
 	all, sparse := retention.Kept(peer.GetKeep(), versions, now, false), retention.Kept(peer.GetKeep(), versions, now, true)
 	for _, v := range lacking {
-		dense := sparseFrom.IsZero() || v.Creation.Before(sparseFrom)
+		dense := sparseFrom.IsZero() || v.Creation.Before(sparseFrom) || naming.IsMarked(v.Name)
 		fresh := naming.IsForeign(v.Name) && time.Since(v.Creation) < freshForeign
 		if !v.Creation.Before(peer.GetHistorySince().AsTime()) && (sparse[v.GUID] || dense && (all[v.GUID] || fresh)) {
 			past[v.GUID] = true

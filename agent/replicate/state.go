@@ -66,6 +66,7 @@ type state struct {
 	place  placement
 	target target
 	tail   tail
+	source sourceChecks
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool
 }
@@ -157,7 +158,7 @@ func (s *state) epochAhead() bool {
 func (s *state) following() bool { return s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY }
 
 // reachable reports whether the dataset is exported, or may be because the export's state is unknown.
-func (s *state) reachable() bool { return s.export == nil || s.export.active }
+func (s *state) reachable() bool { return s.kind() == "" && (s.export == nil || s.export.active) }
 
 // exposed reports whether an export is known to exist, whether or not the dataset is still at its
 // path.
@@ -166,7 +167,9 @@ func (s *state) exposed() bool { return s.export != nil && s.export.active }
 func (s *state) mounted() bool { return s.f.ds != nil && s.f.ds.Mounted }
 
 // open reports whether writes may still be possible, through the mount or an open file descriptor.
-func (s *state) open() bool { return s.f.ds != nil && (s.f.ds.Mounted || !s.released) }
+func (s *state) open() bool {
+	return s.f.ds != nil && !s.f.ds.Volume && (s.f.ds.Mounted || !s.released)
+}
 
 func (s *state) token() bool { return s.f.ds != nil && s.f.ds.ResumeToken != "" }
 
@@ -210,8 +213,8 @@ func (s *state) readable() bool {
 	return len(s.a.GetExports().GetRules()) > 0
 }
 
-// locked reports whether the dataset is encrypted and its key is not loaded.
-func (s *state) locked() bool { return s.a.GetEncrypted() && s.f.ds != nil && !s.f.ds.KeyLoaded }
+// locked reports whether the replica needs a key that is not loaded.
+func (s *state) locked() bool { return s.needsKey() && s.f.ds != nil && !s.f.ds.KeyLoaded }
 
 // canReplayLog reports whether the intent log may hold writes that are in no snapshot, and readLog can
 // replay it.

@@ -20,6 +20,9 @@ func step(s *state) action {
 	if s.claimDue() && !s.backoff(doClaim) {
 		return do(doClaim)
 	}
+	if s.isSource() {
+		return firstAction(s, sourceRules(s))
+	}
 	switch s.a.GetRole() {
 	case tarnv1.Role_ROLE_ACTIVE:
 		return firstAction(s, append(guardRules(s), activeRules(s)...))

@@ -16,18 +16,19 @@ const knownHeads = 128
 
 // view is the part of a worker's state that other goroutines may read. Worker.mu guards it.
 type view struct {
-	report    *tarnv1.ReplicaReport // everything but lag and progress
-	head      zfs.GUID
-	clock     lagClock
-	behind    int
-	follow    *stream.Following
-	pull      *stream.Pull
-	received  retention.Periods
-	earlier   uint64 // see naming.MarkEarlier
-	quota     bool   // the dataset has one
-	lastState zfs.GUID
-	flags     string // of the streams by which the dataset was received
-	own       bool   // the dataset exists, and has the replica's marks
+	report       *tarnv1.ReplicaReport // everything but lag and progress
+	head         zfs.GUID
+	clock        lagClock
+	behind       int
+	follow       *stream.Following
+	pull         *stream.Pull
+	received     retention.Periods
+	earlier      uint64 // see naming.MarkEarlier
+	quota        bool   // the dataset has one
+	lastState    zfs.GUID
+	flags        string // of the streams by which the dataset was received
+	own          bool   // the dataset exists, and has the replica's marks
+	mayLeaveSite bool   // see sourceChecks
 }
 
 // measure updates the lag clock from the source's last announced head, and returns that announcement.

@@ -56,6 +56,9 @@ type Config struct {
 	// Unprivileged means that the agent uses the root helper.
 	Unprivileged bool
 
+	// Sender is needed only for the encrypted source of a backup.
+	Sender stream.Sender
+
 	Engine  Engine
 	Source  Source
 	Feed    HeadFeed
@@ -314,7 +317,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties, g.NoHolds = w.past, w.serveProperties, w.l.place != ""
-	g.Verify, g.InPlace = w.homeIn("").Verify, w.catalog.Replica
+	g.Verify, g.InPlace = w.homeIn("", "").Verify, w.catalog.Replica
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
 	}
@@ -322,7 +325,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 		g.Epoch-- // the revert is not complete, so the data is still that of the previous epoch
 	}
 	for _, p := range w.assigned.GetPeers() {
-		if p.GetHostId() == peerHostID {
+		if p.GetHostId() == peerHostID && (!p.GetOffsite() || w.view.mayLeaveSite || inventory.AssignedKind(w.assigned) == "") {
 			g.Replicas = append(g.Replicas, p.GetReplicaId())
 		}
 	}

@@ -15,6 +15,8 @@ const (
 	unknownAge = -1
 	// provesMisdating is for a snapshot without which later ones would seem to have expired.
 	provesMisdating = -2
+	// newestMarked is for the newest state that `tarn mark` has taken.
+	newestMarked = -3
 )
 
 // grid returns the snapshots that the policy keeps, each with the index of the rule that keeps it.
@@ -24,6 +26,12 @@ const (
 // So the result does not depend on how often or when retention ran before.
 func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 	kept := map[zfs.GUID]int{}
+	for _, s := range slices.Backward(snaps) {
+		if s.Kind == zfs.KindSnapshot && naming.IsMarked(s.Name) {
+			kept[s.GUID] = newestMarked
+			break
+		}
+	}
 	if len(p.rules) == 0 {
 		return kept
 	}
@@ -49,16 +57,36 @@ func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 	return kept
 }
 
-// keepLasts adds to kept the state at each boundary. It thins tarn's snapshots and those of other tools
-// separately, because another tool may destroy its snapshots.
+// series are the snapshots that are thinned together.
+type series int
+
+const (
+	// ofTarn are tarn's own. Those ofOthers are apart from them, because another tool may destroy its snapshots.
+	ofTarn series = iota
+	ofOthers
+	// ofMarks are apart, so that each boundary also has a consistent state.
+	ofMarks
+)
+
+func seriesOf(name string) series {
+	switch {
+	case naming.IsMarked(name):
+		return ofMarks
+	case naming.IsForeign(name):
+		return ofOthers
+	}
+	return ofTarn
+}
+
+// keepLasts adds to kept the state of each series at each boundary.
 func (p policy) keepLasts(ageing []zfs.Version, now time.Time, kept map[zfs.GUID]int) {
-	next := map[bool]time.Time{}
+	next := map[series]time.Time{}
 	for _, s := range slices.Backward(ageing) {
-		foreign := naming.IsForeign(s.Name)
-		if i := slices.IndexFunc(p.rules, func(r keepRule) bool { return r.keeps(s.Creation, next[foreign], now, foreign) }); i >= 0 {
+		own := seriesOf(s.Name)
+		if i := slices.IndexFunc(p.rules, func(r keepRule) bool { return r.keeps(s.Creation, next[own], now, own == ofOthers) }); i >= 0 {
 			kept[s.GUID] = i
 		}
-		next[foreign] = s.Creation
+		next[own] = s.Creation
 	}
 }
 
@@ -94,7 +122,7 @@ func (p policy) keepFirsts(ageing []zfs.Version, now time.Time, kept map[zfs.GUI
 	for _, s := range ageing {
 		timed := naming.HasTime(s.Name)
 		upgraded = upgraded || timed
-		if timed || upgraded && naming.IsForeign(s.Name) {
+		if timed || upgraded && naming.IsForeign(s.Name) || naming.IsMarked(s.Name) {
 			continue
 		}
 		mine := slices.IndexFunc(p.rules, func(r keepRule) bool { return now.Sub(s.Creation) <= r.upTo })

@@ -71,11 +71,11 @@ func (p policy) horizon() time.Duration {
 	return p.rules[len(p.rules)-1].upTo
 }
 
-// removable reports whether retention may ever remove s. That is true of replication snapshots, and of
-// foreign ones that the policy claims or that tarn received. It is never true of a user's snapshot.
+// removable reports whether retention may ever remove s. That is true of replication snapshots and marked states,
+// and of foreign ones that the policy claims or that tarn received. It is never true of a user's snapshot.
 func (p policy) removable(s zfs.Version) bool {
-	if !naming.IsForeign(s.Name) {
-		return naming.IsReplication(s.Name)
+	if seriesOf(s.Name) != ofOthers {
+		return naming.IsReplication(s.Name) || naming.IsMarked(s.Name)
 	}
 	claimed := slices.ContainsFunc(p.claims, func(c string) bool { return c != "" && strings.HasPrefix(s.Name, c) })
 	return claimed && !strings.HasPrefix(s.Name, "tarn") || p.received.Has(s.CreateTXG)
@@ -91,6 +91,9 @@ func (p policy) keepsByAge(s zfs.Version) bool {
 func (p policy) ruleText(i int) string {
 	if i == provesMisdating {
 		return "shows that later snapshots are misdated"
+	}
+	if i == newestMarked {
+		return "the newest marked state"
 	}
 	if i < 0 || i >= len(p.rules) {
 		return "age unknown"

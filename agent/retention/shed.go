@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -46,7 +47,7 @@ func (s Shortage) copied(peers []*tarnv1.Peer, versions zfs.History, now time.Ti
 	return copied
 }
 
-// shed picks the snapshots to destroy next: all of RankRecent, or the oldest quarter of another rank.
+// shed picks the snapshots to destroy next: all of RankRecent, or the oldest quarter of another rank, marked states last.
 // It never picks a snapshot that the replica's own policy keeps and no copy has.
 func (s Shortage) shed(judged []judgement, copied map[zfs.GUID]bool) (list []zfs.Version) {
 	edges := beforeJumps(judged)
@@ -69,6 +70,9 @@ func (s Shortage) shed(judged []judgement, copied map[zfs.GUID]bool) (list []zfs
 	}
 	if s.Rank == RankRecent {
 		return list
+	}
+	if unmarked := slices.DeleteFunc(slices.Clone(list), func(v zfs.Version) bool { return naming.IsMarked(v.Name) }); len(unmarked) > 0 {
+		list = unmarked
 	}
 	return list[:(len(list)+3)/4]
 }

@@ -151,6 +151,7 @@ func (s *Server) estimate(ctx context.Context, req pullBody, p plan, sr zfs.Send
 }
 
 func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, req pullBody) (plan, error) {
+	versions = upTo(versions, g.Until, req.Have)
 	var past map[zfs.GUID]bool
 	if g.Past != nil && req.Want == 0 {
 		past = g.Past(req.Replica, req.Have, versions)

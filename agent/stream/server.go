@@ -60,6 +60,8 @@ type Grant struct {
 	// Past returns the snapshots to send to a receiver in addition to users' snapshots and the newest.
 	// have is ordered newest first. Optional.
 	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
+	// Until is the last snapshot to send, or 0 for the newest.
+	Until zfs.GUID
 	// Properties reads the share's ZFS properties. Optional.
 	Properties func(ctx context.Context) (Properties, error)
 	// InPlace is the id of the source replica if users may rename Dataset, and otherwise "".

@@ -26,11 +26,13 @@ type Skipped struct {
 }
 
 // skipUnfit removes from past the snapshot that did not fit, and the following ones up to the first that does. It
-// skips nothing unless one fits, and never skips a user's snapshot.
+// skips nothing unless one fits, and never skips a user's snapshot or a marked state.
 func (s *Server) skipUnfit(ctx context.Context, g Grant, versions []zfs.Version, req pullBody, past map[zfs.GUID]bool) *Skipped {
 	base, _ := zfs.IncrementalBase(versions, asVersions(req.Have))
 	ahead := steps(versions, base, past)
-	if i := slices.IndexFunc(ahead, func(v zfs.Version) bool { return strings.HasPrefix(v.Name, naming.UserPrefix) }); i >= 0 {
+	if i := slices.IndexFunc(ahead, func(v zfs.Version) bool {
+		return strings.HasPrefix(v.Name, naming.UserPrefix) || naming.IsMarked(v.Name)
+	}); i >= 0 {
 		ahead = ahead[:i+1]
 	}
 	flags, err := s.flags(ctx, g, req)

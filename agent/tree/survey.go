@@ -45,7 +45,9 @@ type Input struct {
 	Tree       *tarnv1.Tree
 	// Datasets are sorted by name, and include the root. They may be those of the whole pool.
 	Datasets []zfs.Dataset
-	Volumes  []Volume
+	// Backup means that the group is one. Others then has the datasets and containers of this host's other replicas.
+	Backup bool
+	Others map[string]bool
 	// Properties are those of the datasets, by name. They may be missing.
 	Properties map[string]zfs.Properties
 	// Members are by replica.
@@ -54,19 +56,10 @@ type Input struct {
 	Assigned func(replicaID string) bool
 	// HasFiles reports whether a container has files, or may have. It may be nil.
 	HasFiles func(zfs.Dataset) bool
-	// Excluded is called for each excluded dataset. It may be nil.
-	Excluded func(zfs.Dataset)
-	// Unspared is called for each volume that is not spared yet. It may be nil.
-	Unspared func(volume string)
+	// Uncopied is called for each excluded dataset and each volume. It may be nil.
+	Uncopied func(zfs.Dataset)
 	// Predates reports whether a dataset was here before the group moved here. It may be nil.
 	Predates func(zfs.Dataset) bool
-}
-
-// Volume is a block device below the root, with its value of tarn:exclude.
-type Volume struct {
-	Name, Exclude string
-	// Spared means that it has zfs.PropSpared.
-	Spared bool
 }
 
 type surveyor struct {
@@ -79,6 +72,7 @@ type surveyor struct {
 	blocked  map[string]bool
 	excluded map[string]bool
 	names    map[string]bool // of all datasets
+	foreign  map[string]bool // the datasets that a backup leaves to other shares
 	rootPath string
 }
 
@@ -90,20 +84,15 @@ func Survey(in Input) (survey *tarnv1.TreeSurvey, unseen []string) {
 			s.byName[m.Assignment.GetDataset()] = m.Assignment
 		}
 	}
-	s.names = map[string]bool{}
+	s.names, s.foreign = map[string]bool{}, map[string]bool{}
+	if s.Uncopied == nil {
+		s.Uncopied = func(zfs.Dataset) {}
+	}
 	for _, d := range in.Datasets {
 		s.names[d.Name] = true
 	}
 	for _, d := range in.Datasets {
 		s.visit(d)
-	}
-	for _, v := range in.Volumes {
-		if !v.Spared && in.Unspared != nil {
-			in.Unspared(v.Name)
-		}
-		if !s.excludes(v.Name, v.Exclude) && !s.blocked[path.Dir(v.Name)] {
-			s.block(v.Name, "is a volume, which tarn does not copy", "")
-		}
 	}
 	for id, m := range in.Members {
 		if !s.seen[id] && !leaves(m.Assignment) {
@@ -127,7 +116,7 @@ func leaves(a *tarnv1.Assignment) bool {
 
 func (s *surveyor) visit(d zfs.Dataset) {
 	name, inside := strings.CutPrefix(d.Name, s.Root+"/")
-	member, waiting := s.Members[inventory.PlacedBy(d, s.Base)].Assignment, s.byName[d.Name]
+	member, waiting := s.Members[inventory.HeldBy(d, s.Base)].Assignment, s.byName[d.Name]
 	if member == nil && !leaves(waiting) {
 		member = waiting
 	}
@@ -139,21 +128,30 @@ func (s *surveyor) visit(d zfs.Dataset) {
 	case member != nil && !leaves(member):
 		s.visitMember(d, member, name, inside)
 	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/") || isPast(d.Name) && !isPast(s.Root):
+	case s.Backup && s.isForeign(d):
+		s.foreign[d.Name] = true
 	case s.excludes(d.Name, d.User[naming.Exclude].Value):
 		s.excluded[d.Name] = !inventory.IsContainer(d) || s.excluded[path.Dir(d.Name)]
-		if s.Excluded != nil {
-			s.Excluded(d)
-		}
+		s.Uncopied(d)
 	case s.blocked[path.Dir(d.Name)]:
-		s.blocked[d.Name] = true
+		if s.blocked[d.Name] = true; d.Volume {
+			s.Uncopied(d)
+		}
 	case waiting != nil:
 		s.block(d.Name, "has the name of a former member, whose copies are not put aside yet", "wait for their hosts")
-	case inventory.IsContainer(d) && inventory.PlacedBy(d, s.Base) == "":
+	case s.Backup && d.Local(naming.MarkContainer) != "": // an empty parent of copies
+	case !s.Backup && inventory.IsContainer(d) && inventory.HeldBy(d, s.Base) == "":
 		s.out.ContainerCount++
 		s.visitContainer(d, name)
 	default:
 		s.visitNew(d, name)
 	}
+}
+
+// isForeign reports whether a dataset is another share's, or lies below one. A former source may join again.
+func (s *surveyor) isForeign(d zfs.Dataset) bool {
+	id := d.Local(naming.MarkReplica)
+	return s.foreign[path.Dir(d.Name)] || s.Others[d.Name] || id != "" && (inventory.KindOf(d) != place.Source || s.Assigned(id))
 }
 
 // isPast reports whether a dataset is, or holds, the clone of a group.
@@ -177,6 +175,7 @@ func (s *surveyor) visitContainer(d zfs.Dataset, name string) {
 	if name == "" {
 		why, remedy = "has files of its own, which are not copied", "move them into a dataset below it"
 	}
+	s.out.FitsBackup = true
 	s.say(fmt.Sprintf("dataset %s %s: %s, or go on without them with `zfs set %s=%s %s`", d.Name, why, remedy, naming.Exclude, naming.ExcludeFiles, display.ShellWord(d.Name)))
 }
 
@@ -203,11 +202,22 @@ func (s *surveyor) rename(a *tarnv1.Assignment, name string) {
 }
 
 func (s *surveyor) visitNew(d zfs.Dataset, name string) {
-	if why, remedy := s.obstacle(d); why != "" {
+	why, remedy := s.obstacle(d)
+	if why == "" && !s.Backup {
+		why, remedy = s.obstacleToMoving(d)
+		s.out.FitsBackup = s.out.GetFitsBackup() || why != ""
+	}
+	if d.Volume {
+		s.Uncopied(d)
+	}
+	if why != "" {
 		s.block(d.Name, why, remedy)
 		return
 	}
 	if s.out.FoundCount++; len(s.out.GetFound()) < maxFound {
+		if s.Backup {
+			d.Mountpoint = "" // its copy has none
+		}
 		s.out.Found = append(s.out.Found, &tarnv1.TreeDataset{Name: name, Path: d.Mountpoint, Encrypted: d.Encrypted})
 	}
 	if d.Origin != "" {
@@ -215,18 +225,34 @@ func (s *surveyor) visitNew(d zfs.Dataset, name string) {
 	}
 }
 
-// obstacle returns why a dataset cannot become a member, and the remedy; "" if it can.
+// returns reports whether a dataset is a member that a forced promotion left behind. That is neither mounted nor writable.
+func (s *surveyor) returns(d zfs.Dataset) bool {
+	id := inventory.PlacedBy(d, s.Base)
+	return id != "" && !s.Assigned(id) && inventory.WasOwner(d) || id == "" && inventory.WasFenced(d)
+}
+
+// obstacle returns why a dataset cannot become a member of any group, and the remedy; "" if it can.
 func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
-	word, id := display.ShellWord(d.Name), inventory.PlacedBy(d, s.Base)
-	// A member that a forced promotion left behind is neither mounted nor writable.
-	returns := id != "" && !s.Assigned(id) && inventory.WasOwner(d) || id == "" && inventory.WasFenced(d)
-	switch {
-	case id != "" && !returns:
+	switch id := inventory.HeldBy(d, s.Base); {
+	case id != "" && !s.returns(d) && !s.Backup:
 		return "belongs to the replica " + id + " of another share", "it stays with that share; `zfs rename` can move it out of this tree"
 	case s.excluded[path.Dir(d.Name)]:
 		return "lies below a dataset that is excluded", "move it"
-	case id == "" && s.Predates != nil && !isOff(d.User[naming.Exclude].Value) && s.Predates(d):
-		return "was on this host before the group moved here", "if it belongs to the group, `zfs set " + naming.Exclude + "=off " + word + "`"
+	case id == "" && !d.Volume && s.Predates != nil && !isOff(d.User[naming.Exclude].Value) && s.Predates(d):
+		return "was on this host before the group moved here", "if it belongs to the group, `zfs set " + naming.Exclude + "=off " + display.ShellWord(d.Name) + "`"
+	case len(d.Name) > longestName:
+		return fmt.Sprintf("has a name of more than %d bytes, which leaves no room for those of snapshots", longestName), "rename it"
+	case len(s.Members)+int(s.out.GetFoundCount()) >= maxMembers:
+		return fmt.Sprintf("would be one more than the %d members that a group can have", maxMembers), "replicate parts of the tree as groups of their own"
+	}
+	return "", ""
+}
+
+// obstacleToMoving is obstacle for the datasets that only a backup can have.
+func (s *surveyor) obstacleToMoving(d zfs.Dataset) (why, remedy string) {
+	switch word, returns := display.ShellWord(d.Name), s.returns(d); {
+	case d.Volume:
+		return "is a volume, which only a backup can have", ""
 	case d.Encrypted && d.EncryptionRoot != d.Name:
 		return "inherits the key of " + d.EncryptionRoot + ", and a failback could leave it unmountable",
 			"give it a key of its own: `zfs change-key -o keyformat=raw -o keylocation=file:///KEYFILE " + word + "`"
@@ -238,14 +264,10 @@ func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
 		return "is read-only, and tarn would make it writable", "`zfs set readonly=off " + word + "`"
 	case len(s.exports(d.Name)) > 0:
 		return "is exported by ZFS, which tarn would switch off", "`zfs set " + s.exports(d.Name)[0] + "=off " + word + "`, and let its clients in with `tarn access allow`"
-	case len(d.Name) > longestName:
-		return fmt.Sprintf("has a name of more than %d bytes, which leaves no room for those of snapshots", longestName), "rename it"
 	case len(d.Mountpoint) > 1024 || d.Mountpoint != path.Clean(d.Mountpoint) || strings.ContainsFunc(d.Mountpoint, unicode.IsControl):
 		return "has a mountpoint that is very long, has a control character, or is not written in its shortest form", "`zfs set mountpoint=PATH " + word + "`"
 	case s.isSystem(d):
 		return "is mounted at " + d.Mountpoint + ", a path of the operating system", "if it has a program's data below /var or /opt, `zfs set " + naming.Exclude + "=off " + word + "`"
-	case len(s.Members)+int(s.out.GetFoundCount()) >= maxMembers:
-		return fmt.Sprintf("would be one more than the %d members that a group can have", maxMembers), "replicate parts of the tree as groups of their own"
 	}
 	return "", ""
 }
@@ -272,7 +294,7 @@ func isOff(value string) bool {
 
 // excludes reports whether a dataset is excluded by its property or, without that, by a pattern. It counts it.
 func (s *surveyor) excludes(dataset, property string) bool {
-	excluded := inventory.IsOn(property)
+	excluded := naming.IsOn(property)
 	for name := strings.TrimPrefix(dataset, s.Root+"/"); name != "." && !excluded && !isOff(property); name = path.Dir(name) {
 		excluded = slices.ContainsFunc(s.Tree.GetExclude(), func(pattern string) bool {
 			matches, _ := path.Match(pattern, name) // the control plane has checked the pattern

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
@@ -64,13 +63,13 @@ func (h *history) joinedLater() bool {
 }
 
 // planMemberReverts returns RevertShare.members.
-func (c *core) planMemberReverts(ctx context.Context, v *raftfsm.View, group *tarnv1.Share, at *timestamppb.Timestamp) ([]*raftv1.RevertShare, error) {
+func (c *core) planMemberReverts(ctx context.Context, v *raftfsm.View, group *tarnv1.Share, when gate.When) ([]*raftv1.RevertShare, error) {
 	all, err := eachMember(ctx, v, group, func(ctx context.Context, m *tarnv1.Share) (*raftv1.RevertShare, error) {
-		past := c.finder(ctx, m.GetId(), at)
+		past := c.finder(ctx, m.GetId(), when)
 		if h, err := past(); err != nil || h.joinedLater() {
 			return nil, err
 		}
-		return planRevert(v, &tarnv1.RevertShareRequest{Id: m.GetId()}, past, c.finder(ctx, m.GetId(), nil))
+		return planRevert(v, &tarnv1.RevertShareRequest{Id: m.GetId()}, past, c.finder(ctx, m.GetId(), allStates))
 	})
 	slices.SortFunc(all, func(a, b *raftv1.RevertShare) int { return strings.Compare(a.GetId(), b.GetId()) })
 	return all, err
@@ -107,7 +106,7 @@ func (c *core) cloneGroup(ctx context.Context, v *raftfsm.View, req *tarnv1.Crea
 		if locked(m) {
 			return nil, nil
 		}
-		return c.memberOrigin(ctx, m, v.Beside(m, all[i]), req.GetAt())
+		return c.memberOrigin(ctx, m, v.Beside(m, all[i]), req)
 	})
 	return err
 }
@@ -124,8 +123,8 @@ func encryptedParts(v *raftfsm.View, group *tarnv1.Share) func(*tarnv1.Share) bo
 }
 
 // memberOrigin returns the state at a time of a member's replica r, which may be nil, or nil if it was no member then.
-func (c *core) memberOrigin(ctx context.Context, m *tarnv1.Share, r *tarnv1.Replica, at *timestamppb.Timestamp) (*tarnv1.ShareOrigin, error) {
-	h, err := c.askHistory(ctx, m.GetId(), at, nil, false)
+func (c *core) memberOrigin(ctx context.Context, m *tarnv1.Share, r *tarnv1.Replica, when gate.When) (*tarnv1.ShareOrigin, error) {
+	h, err := c.askHistory(ctx, m.GetId(), when, nil, false)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +154,7 @@ func snapshotOrigins(v *raftfsm.View, whole *tarnv1.Snapshot, root *tarnv1.Repli
 func (s *shares) addMemberStates(ctx context.Context, group *tarnv1.Share, req *tarnv1.GetShareHistoryRequest, out *tarnv1.ShareHistory) error {
 	v := s.State.View()
 	members, err := eachMember(ctx, v, group, func(ctx context.Context, m *tarnv1.Share) (*history, error) {
-		return s.askHistory(ctx, m.GetId(), req.GetAt(), req.GetMaxWait(), true)
+		return s.askHistory(ctx, m.GetId(), req, req.GetMaxWait(), true)
 	})
 	if len(members) == 0 || err != nil {
 		return err

@@ -29,7 +29,12 @@ type history struct {
 	replicas []replicaStates
 	// at is the time that the hosts were asked for; nil for all states.
 	at *timestamppb.Timestamp
+	// consistent means that they were asked only for the states of `tarn mark`.
+	consistent bool
 }
+
+// allStates asks for a whole history.
+var allStates gate.When = &tarnv1.HistoryQuestion{}
 
 type replicaStates struct {
 	*tarnv1.Replica
@@ -47,9 +52,10 @@ func activeFirst(v *raftfsm.View, share *tarnv1.Share) []*tarnv1.Replica {
 	return all
 }
 
-// askHistory queries the hosts of all replicas concurrently for their states: all of them, or with at
+// askHistory queries the hosts of all replicas concurrently for their states: all of them, or with a time
 // only the one at that time. A host's failure is recorded in the result. Off-site hosts are asked only with offsite.
-func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.Timestamp, wait *durationpb.Duration, offsite bool) (*history, error) {
+func (c *core) askHistory(ctx context.Context, shareID string, when gate.When, wait *durationpb.Duration, offsite bool) (*history, error) {
+	at := when.GetAt()
 	if now := time.Now(); at != nil && at.AsTime().After(now.Add(clockSlack)) {
 		return nil, gate.Invalid("at", "is %s, in the future: it is %s now", stamp(at), stamp(timestamppb.New(now)))
 	}
@@ -57,7 +63,7 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 	if err != nil {
 		return nil, err
 	}
-	h := &history{at: at}
+	h := &history{at: at, consistent: when.GetConsistent()}
 	if h.share, err = gate.From(ctx).Share(v, shareID); err != nil {
 		return nil, err
 	}
@@ -65,7 +71,7 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 		return nil, refusal
 	}
 	if at != nil && h.share.GetTree().GetContainer() { // its empty dataset is the same at any time
-		h.at = timestamppb.New(time.Now().Add(clockSlack))
+		h.at, h.consistent = timestamppb.New(time.Now().Add(clockSlack)), false
 	}
 	for _, r := range activeFirst(v, h.share) {
 		if r.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(r.GetStatus()) && (offsite || !raftfsm.IsOffsite(r)) {
@@ -74,17 +80,19 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 	}
 	var asking sync.WaitGroup
 	for i := range h.replicas {
-		asking.Go(func() { c.askStates(ctx, v, &h.replicas[i], h.at, wait) })
+		asking.Go(func() { c.askStates(ctx, v, &h.replicas[i], h, wait) })
 	}
 	asking.Wait()
 	return h, nil
 }
 
-func (c *core) askStates(ctx context.Context, v *raftfsm.View, r *replicaStates, at *timestamppb.Timestamp, wait *durationpb.Duration) {
+func (c *core) askStates(ctx context.Context, v *raftfsm.View, r *replicaStates, h *history, wait *durationpb.Duration) {
 	answer, err := c.inquire(ctx, v, r.GetHostId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_History{
-		History: &tarnv1.HistoryQuestion{ReplicaId: r.GetId(), At: at, Now: timestamppb.Now()},
+		History: &tarnv1.HistoryQuestion{ReplicaId: r.GetId(), At: h.at, Now: timestamppb.Now(), Consistent: h.consistent},
 	}}, wait)
 	switch r.answer = proto.CloneOf(answer.GetHistory()); {
+	case h.consistent && slices.ContainsFunc(r.answer.GetStates(), func(s *tarnv1.HistoryState) bool { return s.GetMaker() != tarnv1.StateMaker_STATE_MAKER_MARK }):
+		r.answer, r.failure = nil, "the host does not know marked states; upgrade its agent"
 	case r.answer != nil:
 	case !gate.From(ctx).IsOperator():
 		r.failure = noAnswer
@@ -123,7 +131,7 @@ func byTakenAt(a, b *tarnv1.HistoryState) int {
 
 // only returns the history restricted to the replicas that keep accepts.
 func (h *history) only(keep func(replicaStates) bool) *history {
-	return &history{h.share, slices.DeleteFunc(slices.Clone(h.replicas), func(r replicaStates) bool { return !keep(r) }), h.at}
+	return &history{h.share, slices.DeleteFunc(slices.Clone(h.replicas), func(r replicaStates) bool { return !keep(r) }), h.at, h.consistent}
 }
 
 // newest returns the newest state at or before the time that was asked for. Among states of one second
@@ -140,6 +148,9 @@ func (h *history) newest() (*tarnv1.HistoryState, error) {
 			unknown += "; the states of replica " + r.GetId() + " are unknown: " + r.failure
 		}
 	}
+	if h.consistent {
+		return nil, gate.Refused("at", "`tarn mark` has taken no state that is kept and as old as %s%s; `tarn history %s --consistent` lists its states", stamp(h.at), unknown, h.share.GetId())
+	}
 	if len(all) == 0 {
 		return nil, gate.Refused("at", "no state of the share was found%s", unknown)
 	}
@@ -151,7 +162,7 @@ func stamp(t *timestamppb.Timestamp) string { return t.AsTime().Format(time.RFC3
 
 // GetShareHistory implements tarnv1connect.ShareServiceHandler.
 func (s *shares) GetShareHistory(ctx context.Context, req *tarnv1.GetShareHistoryRequest) (*tarnv1.ShareHistory, error) {
-	h, err := s.askHistory(ctx, req.GetId(), req.GetAt(), req.GetMaxWait(), true)
+	h, err := s.askHistory(ctx, req.GetId(), req, req.GetMaxWait(), true)
 	if err != nil {
 		return nil, err
 	}

@@ -31,16 +31,19 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	share := cmd.GetCreateShare().GetShare()
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
-		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(), Keep: extraspec.Keep(share, nil),
+		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(), Keep: extraspec.Keep(share, nil), Backup: raftfsm.IsBackup(share),
 	}, req.GetMaxWait())
 	found := out.GetFinding()
+	if host, _ := hostByRef(v, hostPart(out.GetHost())); found != nil && found.GetObstacle() == "" && req.GetOffsite() {
+		found.Obstacle = s.secretsIn(ctx, v, host.GetId(), m.GetDataset(), m.GetTree())
+	}
 	if found != nil && req.GetOwnPaths() && found.GetPath() == found.GetMountpoint() {
 		found.Path = ""
 	}
 	q := &tarnv1.ManageQuestion{
 		Dataset: cmp.Or(req.GetNewCopy(), req.GetNamedCopy()), Create: req.GetNewCopy() != "", Secondary: true,
 		Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: found.GetInPlace(), Path: found.GetPath(),
-		Keep: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
+		Keep: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}), Backup: raftfsm.IsBackup(share),
 	}
 	if there, _ := hostByRef(v, req.GetCopyHost()); there != nil && strings.HasPrefix(out.GetHost(), there.GetName()+"@") {
 		q.Path = "" // a local copy has its own
@@ -93,7 +96,7 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	}
 	question := &tarnv1.ManageQuestion{
 		Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: share.GetInPlace(), Path: share.GetPath(),
-		Tree: share.GetTree(),
+		Tree: share.GetTree(), Backup: raftfsm.IsBackup(share),
 	}
 	if raftfsm.IsLocalCopy(cmd.GetCreateReplica().GetReplica()) {
 		question.Path = ""

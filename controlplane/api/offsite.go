@@ -49,6 +49,9 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 		return nil, err
 	}
 	share, _ := v.Share(from.GetShareId())
+	if err := checkBackup(v, "RecoverReplica", share); err != nil {
+		return nil, err
+	}
 	if !raftfsm.IsOffsite(from) || !raftfsm.HasData(from) || raftfsm.IsMember(share) {
 		return nil, gate.Invalid("id", "is no complete off-site replica of a share or of a whole group")
 	}

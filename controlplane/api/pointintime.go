@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -28,8 +28,10 @@ type finder func() (*history, error)
 // finderPatience is how long a finder waits for a slow host.
 const finderPatience = 30 * time.Second
 
-func (c *core) finder(ctx context.Context, shareID string, at *timestamppb.Timestamp) finder {
-	return sync.OnceValues(func() (*history, error) { return c.askHistory(ctx, shareID, at, durationpb.New(finderPatience), false) })
+func (c *core) finder(ctx context.Context, shareID string, when gate.When) finder {
+	return sync.OnceValues(func() (*history, error) {
+		return c.askHistory(ctx, shareID, when, durationpb.New(finderPatience), false)
+	})
 }
 
 func (find finder) state() (*history, *tarnv1.HistoryState, error) {
@@ -56,9 +58,15 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	if err != nil {
 		return nil, nil, err
 	}
+	backup := raftfsm.IsBackup(h.share)
 	h = h.only(func(r replicaStates) bool {
-		return matches(req.GetAvailabilityZone(), r.GetAvailabilityZone()) && onHost(r.GetHost(), r.GetHostId(), req.GetOnlyHost())
+		return !raftfsm.IsSource(h.share, r.Replica) && matches(req.GetAvailabilityZone(), r.GetAvailabilityZone()) && onHost(r.GetHost(), r.GetHostId(), req.GetOnlyHost())
 	})
+	if backup {
+		if req, err = backupClone(who, req, h); err != nil {
+			return nil, nil, err
+		}
+	}
 	if len(h.replicas) == 0 {
 		return nil, nil, gate.Refused("availability_zone", "the share has no replica there, and a clone is made beside a replica; `tarn replica list --share %s` shows where they are", h.share.GetId())
 	}
@@ -66,7 +74,7 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	if err != nil {
 		return nil, nil, err
 	}
-	if extraspec.Encrypted(h.share.GetExtraSpecs()) {
+	if extraspec.Encrypted(h.share.GetExtraSpecs()) && !backup {
 		return nil, nil, gate.Refused("from_share_id", "the share is encrypted, and a clone could not have a key of its own; the state is of %s: %s",
 			stamp(state.GetTakenAt()), readAdvice(h.share, state))
 	}
@@ -82,6 +90,9 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	}
 	share.Origin.Guid, share.Origin.TakenAt = state.GetGuid(), state.GetTakenAt()
 	holder := holderFor(v, h, state)
+	if root := holder.answer.GetLockedRoot(); root != "" {
+		return nil, nil, gate.Refused("from_share_id", "the copy is encrypted, and its clone needs the key: run `zfs load-key %s` on %s", display.ShellWord(root), hostPart(holder.GetHost()))
+	}
 	place.OnlyHost, place.InPlace = holder.GetHost(), true
 	place.SnapshotPools = []schedule.PoolRef{{HostID: holder.GetHostId(), Pool: holder.GetPool()}}
 	return cmd, place, nil
@@ -89,12 +100,12 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 
 // holderFor returns the first replica that has the state and whose host is enabled, or else the first
 // replica that has the state.
-func holderFor(v *raftfsm.View, h *history, state *tarnv1.HistoryState) *tarnv1.Replica {
+func holderFor(v *raftfsm.View, h *history, state *tarnv1.HistoryState) replicaStates {
 	holders := h.only(func(r replicaStates) bool { return slices.Contains(state.GetReplicaIds(), r.GetId()) }).replicas
 	return holders[max(0, slices.IndexFunc(holders, func(r replicaStates) bool {
 		host, _ := v.Host(r.GetHostId())
 		return host.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED
-	}))].Replica
+	}))]
 }
 
 // planSnapshotOfState fills in asked so that it makes a user snapshot of a past state. Every replica

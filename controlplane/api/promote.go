@@ -33,7 +33,7 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 		if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || raftfsm.Mirrored(share) {
 			return nil, &alreadyDone{target}
 		}
-		if err := s.checkPromotion(v, who, share, target, req); err != nil {
+		if err := cmp.Or(checkBackup(v, "PromoteReplica", share), s.checkPromotion(v, who, share, target, req)); err != nil {
 			return nil, err
 		}
 		cmd := promoteCommand(who, share, req)

@@ -83,6 +83,8 @@ func (s *replicas) newRecovery(ctx context.Context, req *tarnv1.RecoverSharesReq
 		return nil, gate.Refused("", "host %s has not reported yet: `tarn doctor` there says why", r.to.GetName())
 	case r.v.CommandVersion() < raftfsm.Version10 || r.to.GetCapabilities()[raftfsm.RecoveryCapability] != "true":
 		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("the method is served when all control-plane nodes and the receiving agent are upgraded"))
+	case req.GetAt() != nil && !raftfsm.KeepsBackups(r.from):
+		return nil, gate.Invalid("at", "needs an upgrade of tarn on %s", r.from.GetName())
 	case r.toPool != "" && !hasPool(r.to, r.toPool) || intoPool != "" && intoPool != r.toPool:
 		return nil, gate.Invalid("to_host", "%s has no pool %s, or the dataset is on another; `tarn pool list` has the names", r.to.GetName(), r.toPool)
 	}
@@ -101,6 +103,9 @@ func (r *recovery) listCopies(ctx context.Context) (absent []string, err error) 
 		}
 		if s, known := r.v.Share(c.GetShareId()); known && c.GetLabel() == nil {
 			c.Label, c.Name = assignment.Label(r.v, s), s.GetName()
+		} else if c.GetLabel() == nil && c.GetRecorded() != nil {
+			c.Label = backupLabel(c, said.GetCopies())
+			c.Name = cmp.Or(c.GetLabel().GetName(), c.GetName())
 		}
 		if gate.IsUUID(c.GetShareId()) && gate.IsUUID(c.GetReplicaId()) && hasPool(r.from, poolOfCopy(c)) && (r.fromPool == "" || poolOfCopy(c) == r.fromPool) {
 			r.copies = append(r.copies, c)
@@ -113,7 +118,7 @@ func (r *recovery) listCopies(ctx context.Context) (absent []string, err error) 
 // askCopies returns the host's list of its copies. For an older agent it makes one from the reports, without orphans' states.
 func (r *recovery) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error) {
 	if r.from.GetCapabilities()[raftfsm.RecoveryCapability] == "true" {
-		question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: &tarnv1.CopiesQuestion{Pool: r.fromPool}}}
+		question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: &tarnv1.CopiesQuestion{Pool: r.fromPool, At: r.req.GetAt(), Consistent: r.req.GetConsistent()}}}
 		answer, err := r.inquire(ctx, r.v, r.from.GetId(), question, durationpb.New(copiesPatience))
 		if err != nil {
 			return nil, gate.Refused("", "%s does not list its copies: %s; `tarn doctor` there says more", r.from.GetName(), err)
@@ -185,13 +190,18 @@ func (r *recovery) found(item *recovered, c *tarnv1.StoredCopy) *raftv1.FoundCop
 		f.Share.ExtraSpecs = map[string]string{extraspec.EncryptionKey: "true"}
 	}
 	// A copy goes on while it is lent. Only an off-site host is sure to keep its present state until that is sent.
-	if f.Source.Keep = validKeep(c.GetKeep()); !r.req.GetNewest() && len(item.copies) > 1 && (r.from.GetOffsite() || isAhead(c)) {
+	if f.Source.Keep = validKeep(c.GetKeep()); !r.eachGoesOn(item) && len(item.copies) > 1 && (r.from.GetOffsite() || isAhead(c)) {
 		f.Goal = c.GetAtMoment()
 	}
 	if item.fresh {
-		f.Share.Id, f.Source.Id, f.Source.Offsite = r.freshID(item, c), newID(), &tarnv1.Offsite{LentGuid: c.GetGuid()}
+		f.Share.Id, f.Source.Id, f.Source.Offsite = r.freshID(item, c), newID(), &tarnv1.Offsite{LentGuid: c.GetGuid(), LentUntil: c.GetAtTime().GetGuid()}
 	}
 	return f
+}
+
+// eachGoesOn reports whether each member of an item goes on from the last state that it gets, without a revert.
+func (r *recovery) eachGoesOn(item *recovered) bool {
+	return r.req.GetNewest() || r.req.GetAt() != nil || item.isBackup()
 }
 
 // validKeep returns a policy that a host has sent, or "" if it is none.
@@ -206,14 +216,14 @@ func validKeep(policy string) string {
 func (r *recovery) describeNew(ctx context.Context, item *recovered, s *tarnv1.Share) error {
 	label := item.labelOf(item.copies[0])
 	limited := label.GetSizeGib() > 0 && !extraspec.NoQuota(label.GetExtraSpecs())
-	kind, err := workflow.EnsureShareType(ctx, r.asCaller, workflow.TypeFor(label.GetTree() != nil, limited, item.copies[0].GetEncrypted()))
+	kind, err := workflow.EnsureShareType(ctx, r.asCaller, workflow.TypeFor(item.isBackup(), label.GetTree() != nil, limited, item.copies[0].GetEncrypted()))
 	if err != nil {
 		return err
 	}
 	own := map[string]string{extraspec.RevertKey: "true"}
 	maps.Copy(own, label.GetExtraSpecs())
 	maps.DeleteFunc(own, func(key, value string) bool {
-		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable"
+		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable" || item.isBackup()
 	})
 	made, _, err := newShare(gate.From(ctx), &tarnv1.CreateShareRequest{Id: s.GetId(), Name: item.GetName(), SizeGib: s.GetSizeGib(), ShareProto: "NFS", ExtraSpecs: own}, kind)
 	if err != nil {

@@ -30,7 +30,11 @@ func (r *recovery) leftBehind(items []*recovered) (left []*tarnv1.LeftCopy) {
 			alive[s.GetId()] = s != nil && coming[s.GetId()] == nil && r.checkAllLost(s, c) != nil
 		}
 		former[c.GetReplicaId()] = former[c.GetReplicaId()] || c.GetLeftAt() != nil
-		if coming[c.GetDataset()] == nil && !(current && !c.GetDivergent() && alive[s.GetId()]) && (len(r.req.GetNames()) == 0 || coming.relatedTo(c, items)) {
+		if coming[c.GetDataset()] == nil && r.lacksState(c) && coming.relatedTo(c, items) {
+			left = append(left, &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: tarnv1.LeftReason_LEFT_REASON_NO_STATE})
+		} else if isBackupMember := c.GetRecorded() != nil && isMemberCopy(c); isBackupMember && len(r.req.GetNames()) == 0 {
+			continue // the copy of its group stands for it
+		} else if coming[c.GetDataset()] == nil && !(current && !c.GetDivergent() && alive[s.GetId()]) && (len(r.req.GetNames()) == 0 || coming.relatedTo(c, items)) {
 			left = append(left, &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: coming.whyLeft(c)})
 		}
 	}
@@ -44,7 +48,7 @@ func (r *recovery) withoutCopy(coming arrivals, former map[string]bool) (left []
 	for rep := range r.v.ReplicasOnHost(r.from.GetId()) {
 		s, _ := r.v.Share(rep.GetShareId())
 		asked := (len(r.req.GetNames()) == 0 || coming[s.GetGroupId()] != nil) && (r.fromPool == "" || rep.GetPool() == r.fromPool)
-		if asked && coming[s.GetId()] == nil && !former[rep.GetId()] && !listed[s.GetId()] && raftfsm.IsOffsite(rep) && !raftfsm.Lends(rep) && r.checkLost(r.v, s, true) == nil {
+		if asked && coming[s.GetId()] == nil && !former[rep.GetId()] && !listed[s.GetId()] && raftfsm.IsOffsite(rep) && !raftfsm.Lends(rep) && !raftfsm.IsBackup(s) && r.checkLost(r.v, s, true) == nil {
 			left, listed[s.GetId()] = append(left, &tarnv1.LeftCopy{Name: s.GetName(), Reason: tarnv1.LeftReason_LEFT_REASON_NO_COPY}), true
 		}
 	}
@@ -65,6 +69,8 @@ func (coming arrivals) whyLeft(c *tarnv1.StoredCopy) tarnv1.LeftReason {
 		return tarnv1.LeftReason_LEFT_REASON_DIVERGENT
 	case coming[c.GetShareId()] != nil || coming[c.GetName()] != nil:
 		return tarnv1.LeftReason_LEFT_REASON_OLDER
+	case c.GetRecorded() != nil && !isMemberCopy(c):
+		return tarnv1.LeftReason_LEFT_REASON_BACKUP
 	case c.GetLabel() == nil:
 		return tarnv1.LeftReason_LEFT_REASON_UNLABELLED
 	}

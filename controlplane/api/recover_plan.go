@@ -33,6 +33,8 @@ type recovered struct {
 	pool  string
 }
 
+func (item *recovered) isBackup() bool { return item.copies[0].GetRecorded() != nil }
+
 func poolOfCopy(c *tarnv1.StoredCopy) string {
 	pool, _, _ := strings.Cut(c.GetDataset(), "/")
 	return pool
@@ -74,7 +76,7 @@ func (r *recovery) choose() (items []*recovered, err error) {
 		}
 	}
 	for _, c := range r.copies {
-		if slices.Contains(named, c) && !isMemberCopy(c) || len(named) == 0 && c.GetLabel() != nil && !isMemberCopy(c) && !c.GetDivergent() && !r.isFormer(c) {
+		if slices.Contains(named, c) && !isMemberCopy(c) || len(named) == 0 && c.GetLabel() != nil && !isMemberCopy(c) && !c.GetDivergent() && !r.isFormer(c) && c.GetRecorded() == nil {
 			roots = append(roots, c)
 		}
 	}
@@ -110,7 +112,8 @@ func (r *recovery) isFormer(c *tarnv1.StoredCopy) bool {
 func (r *recovery) named(name string) (*tarnv1.StoredCopy, error) {
 	var best []*tarnv1.StoredCopy // one for each share
 	for _, c := range r.copies {
-		if (name == c.GetName() || name == c.GetShareId() || name == c.GetDataset()) && !slices.ContainsFunc(best, func(b *tarnv1.StoredCopy) bool { return b.GetShareId() == c.GetShareId() }) {
+		fits := slices.Contains([]string{c.GetName(), c.GetShareId(), c.GetDataset(), c.GetRecorded().GetName()}, name)
+		if fits && name != "" && !slices.ContainsFunc(best, func(b *tarnv1.StoredCopy) bool { return b.GetShareId() == c.GetShareId() }) {
 			best = append(best, c)
 		}
 	}
@@ -127,7 +130,7 @@ func (r *recovery) named(name string) (*tarnv1.StoredCopy, error) {
 	return nil, gate.Invalid("names", "several shares were named %q; name one of their datasets: %s", name, strings.Join(all, ", "))
 }
 
-// plan decides how a copy comes back. The error says that its share is not lost.
+// plan decides how a copy comes back. The error says that its share is not lost, or that it lacks the state.
 func (r *recovery) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*recovered, error) {
 	item := &recovered{RecoveredShare: &tarnv1.RecoveredShare{ShareId: c.GetShareId(), Name: c.GetName()}, copies: []*tarnv1.StoredCopy{c}}
 	item.share, _ = r.v.Share(c.GetShareId())
@@ -136,7 +139,8 @@ func (r *recovery) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*reco
 	refusal, _ := errors.AsType[*raftfsm.Error](alive)
 	exists := refusal != nil && refusal.Code == raftfsm.AlreadyExists
 	switch {
-	case c.GetLabel() == nil || isMemberCopy(c) && !r.isBack(c) || c.GetDivergent() || !r.from.GetOffsite() || r.req.GetInto() != "":
+	case c.GetLabel() == nil || isMemberCopy(c) && !r.isBack(c) || c.GetDivergent() || !r.from.GetOffsite() || r.req.GetInto() != "",
+		r.req.GetAt() != nil, item.isBackup():
 		item.fresh = true
 	case raftfsm.Recovering(item.share) || exists && raftfsm.WasRecovered(owner, time.Now()):
 		item.Kind = tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN
@@ -158,12 +162,21 @@ func (r *recovery) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*reco
 	if item.fresh && c.GetGuid() == 0 {
 		item.Obstacle = "the agent of " + r.from.GetName() + " needs an upgrade"
 	}
+	if r.lacksState(c) {
+		return nil, gate.Invalid("at", "%s has no such state of %q at or before %s; `tarn history SHARE` lists the states, or `tarn offsite list SHARE` on an off-site host",
+			r.from.GetName(), c.GetName(), stamp(r.req.GetAt()))
+	}
 	if c.GetLabel().GetTree() != nil && !c.GetDivergent() {
 		r.addMembers(item, named)
 	}
 	r.place(item, owner)
-	item.summarize(r.req.GetNewest())
+	item.summarize(r.eachGoesOn(item))
 	return item, nil
+}
+
+// lacksState reports whether the request has a time, and a copy no state of that.
+func (r *recovery) lacksState(c *tarnv1.StoredCopy) bool {
+	return r.req.GetAt() != nil && c.GetAtTime() == nil
 }
 
 // isBack reports whether the member of a copy has come back, or is coming, with its group.
@@ -208,7 +221,7 @@ func (r *recovery) addMembers(item *recovered, named []*tarnv1.StoredCopy) {
 		if item.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN { // its members are settled
 			wanted = known && s.GetGroupId() == root.GetShareId()
 		}
-		if member && wanted && !taken[name] && !taken[c.GetShareId()] {
+		if member && wanted && !r.lacksState(c) && !taken[name] && !taken[c.GetShareId()] {
 			item.copies, taken[name], taken[c.GetShareId()] = append(item.copies, c), true, true
 		}
 	}
@@ -296,12 +309,18 @@ func (item *recovered) labelOf(c *tarnv1.StoredCopy) *tarnv1.CopyLabel {
 
 // summarize adds up the copies of an item.
 func (item *recovered) summarize(newest bool) {
-	item.Group = item.labelOf(item.copies[0]).GetTree() != nil
+	item.Group, item.Recorded = item.labelOf(item.copies[0]).GetTree() != nil, map[string]*tarnv1.RecordedDataset{}
 	var last time.Time
 	for _, c := range item.copies {
 		item.Datasets, item.States, item.UsedBytes = item.GetDatasets()+1, item.GetStates()+c.GetStates(), item.GetUsedBytes()+c.GetUsedBytes()
-		if at := c.GetNewestAt().AsTime(); at.After(last) {
+		if at := cmp.Or(c.GetAtTime().GetTakenAt(), c.GetNewestAt()).AsTime(); at.After(last) {
 			last = at
+		}
+		if at := c.GetAtTime().GetTakenAt(); at != nil && (item.Earliest == nil || at.AsTime().Before(item.Earliest.AsTime())) {
+			item.Earliest = at
+		}
+		if item.isBackup() {
+			item.Recorded[path.Join(item.GetDataset(), item.labelOf(c).GetMemberName())] = c.GetRecorded()
 		}
 		if isAhead(c) && !newest && len(item.copies) > 1 {
 			item.NewerMembers, item.Moment = append(item.NewerMembers, c.GetName()), c.GetMoment()
@@ -317,6 +336,10 @@ func (r *recovery) examine(ctx context.Context, item *recovered) {
 	}
 	label := item.labelOf(item.copies[0])
 	question := &tarnv1.ManageQuestion{Dataset: item.GetDataset(), Create: true, Secondary: true, InPlace: true, Path: item.GetPath(), Tree: withoutContainers(label.GetTree())}
+	if question.Backup = item.isBackup(); item.isBackup() && !raftfsm.KeepsBackups(r.to) {
+		item.Obstacle = "the agent of " + r.to.GetName() + " needs an upgrade"
+		return
+	}
 	answer, err := r.inquire(ctx, r.v, r.to.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Manage{Manage: question}}, durationpb.New(copiesPatience))
 	if err != nil {
 		item.Obstacle, item.Waits = r.to.GetName()+" cannot tell whether "+item.GetDataset()+" is free: "+err.Error(), true

@@ -26,7 +26,11 @@ func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaR
 		if old, ok := v.Replica(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
 			return nil, nil, repeatedCreate("replica", old, raftfsm.SameReplica(old, requestedReplica(req)))
 		}
-		return planReplica(v, who, req)
+		cmd, place, err := planReplica(v, who, req)
+		if err == nil {
+			err = s.checkOffsiteBackup(ctx, v, req)
+		}
+		return cmd, place, err
 	}))
 	return s.respond(who, made, err)
 }

@@ -27,7 +27,7 @@ type shares struct{ *core }
 func (s *shares) CreateShare(ctx context.Context, req *tarnv1.CreateShareRequest) (*tarnv1.Share, error) {
 	req.Id = idOr(req.GetId())
 	who := gate.From(ctx)
-	past := s.finder(ctx, req.GetFromShareId(), req.GetAt())
+	past := s.finder(ctx, req.GetFromShareId(), req)
 	made, err := record[*tarnv1.Share](s.placeAndPropose(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Share(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
 			asked := requestedShare(who, req)
@@ -58,6 +58,9 @@ func planShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest)
 	}
 	parent, _ := v.Share(cmp.Or(req.GetFromShareId(), origin.GetShareId()))
 	kind, err := typeOfShare(v, who, req, parent)
+	if origin != nil {
+		err = cmp.Or(checkBackup(v, "CreateShare", parent), err)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -277,18 +280,18 @@ func (s *shares) RestoreShare(ctx context.Context, req *tarnv1.GetRequest) (*tar
 
 // RevertShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest) (*tarnv1.Share, error) {
-	who, past, whole := gate.From(ctx), s.finder(ctx, req.GetId(), req.GetAt()), s.finder(ctx, req.GetId(), nil)
+	who, past, whole := gate.From(ctx), s.finder(ctx, req.GetId(), req), s.finder(ctx, req.GetId(), allStates)
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
 		share, err := who.Share(v, req.GetId())
 		if err == nil {
-			err = s.checkRevertKeys(v, who, share)
+			err = cmp.Or(checkBackup(v, "RevertShare", share), s.checkRevertKeys(v, who, share))
 		}
 		if err == nil && req.GetAt() != nil {
 			verb, err = planRevert(v, req, past, whole)
 		}
 		if err == nil && req.GetAt() != nil && v.CommandVersion() >= raftfsm.Version9 {
-			verb.Members, err = s.planMemberReverts(ctx, v, share, req.GetAt())
+			verb.Members, err = s.planMemberReverts(ctx, v, share, req)
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))

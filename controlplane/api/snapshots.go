@@ -29,7 +29,7 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 		Name: req.GetName(), Description: req.GetDescription(), Metadata: req.GetMetadata(), ManagedFrom: from,
 		FromHistory: req.GetAt() != nil,
 	}
-	past := s.finder(ctx, req.GetShareId(), req.GetAt())
+	past := s.finder(ctx, req.GetShareId(), req)
 	return s.respond(record[*tarnv1.Snapshot](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if old, ok := v.Snapshot(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
 			return nil, repeatedCreate("snapshot", old, raftfsm.SameSnapshot(old, asked))

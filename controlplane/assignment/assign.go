@@ -111,7 +111,13 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 	}
-	a.TargetName = targetName(f.share)
+	if raftfsm.IsSource(f.share, r) {
+		a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
+	} else if raftfsm.IsBackup(f.share) {
+		a.Backup = tarnv1.BackupPart_BACKUP_PART_COPY
+	} else {
+		a.TargetName = targetName(f.share)
+	}
 	a.Reverting = f.share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING && f.view.CommandVersion() >= raftfsm.Version9
 	for _, former := range r.GetFormerKeeps() {
 		if former.GetKeptEarlier() && former.GetUntil().AsTime().After(a.GetKeepsEarlierUntil().AsTime()) {
@@ -296,7 +302,7 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 			peer := &tarnv1.Peer{ReplicaId: p.GetId(), HostId: p.GetHostId()}
 			if owner && p.GetShareId() == r.GetShareId() {
 				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), extraspec.Keep(f.share, p), p.GetHeadGuid()
-				if peer.MayRest = raftfsm.MayBeAway(p); p.GetNoHistory() {
+				if peer.MayRest, peer.Offsite = raftfsm.MayBeAway(p), raftfsm.IsOffsite(p); p.GetNoHistory() {
 					peer.HistorySince = p.GetCreatedAt()
 				}
 			}

@@ -60,7 +60,7 @@ func byReplica(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(
 // forShare returns the assignments of a host's replicas of one share.
 func forShare(view *raftfsm.View, hostID, shareID string) (out []*tarnv1.Assignment) {
 	share, ok := view.Share(shareID)
-	if !ok {
+	if host, _ := view.Host(hostID); !ok || raftfsm.IsBackup(share) && !raftfsm.KeepsBackups(host) {
 		return nil
 	}
 	f := gather(view, share)

@@ -46,7 +46,7 @@ func EntitledToAny(view *raftfsm.View, hostID string, shares []*tarnv1.LeaseShar
 
 func mayServe(view *raftfsm.View, hostID string, wanted *tarnv1.LeaseShare) bool {
 	share, ok := view.Share(wanted.GetShareId())
-	if !ok {
+	if !ok || raftfsm.IsBackup(share) {
 		return false
 	}
 	r, ok := view.Replica(wanted.GetReplicaId())

@@ -65,6 +65,9 @@ func addInquiryRules(r rules) {
 		if c.optionalDataset("into", m.GetInto()); m.GetInto() != "" && len(m.GetNames()) != 1 {
 			c.fail("into", "is for one share, which has to be named")
 		}
+		if c.state(m); m.GetAt() != nil && len(m.GetNames()) != 1 {
+			c.fail("at", "is for one share, which has to be named")
+		}
 	})
 	on(r, func(c *checker, m *tarnv1.ListDivergentCopiesRequest) {
 		c.optionalID("share_id", m.GetShareId())
@@ -104,10 +107,22 @@ func (c *checker) moment(at *timestamppb.Timestamp) {
 	}
 }
 
+// When is a request that may choose a past state.
+type When interface {
+	GetAt() *timestamppb.Timestamp
+	GetConsistent() bool
+}
+
+func (c *checker) state(m When) {
+	if c.moment(m.GetAt()); m.GetConsistent() && m.GetAt() == nil {
+		c.fail("consistent", "needs at")
+	}
+}
+
 // origin checks the fields that make a share a clone of a state.
 func (c *checker) origin(m *tarnv1.CreateShareRequest) {
 	c.optionalID("from_share_id", m.GetFromShareId())
-	c.moment(m.GetAt())
+	c.state(m)
 	switch from := m.GetFromShareId() != ""; {
 	case from != (m.GetAt() != nil):
 		c.fail("at", "goes together with from_share_id: give both or neither")
@@ -117,7 +132,7 @@ func (c *checker) origin(m *tarnv1.CreateShareRequest) {
 }
 
 func (c *checker) revertTarget(m *tarnv1.RevertShareRequest) {
-	c.moment(m.GetAt())
+	c.state(m)
 	switch {
 	case m.GetAt() == nil:
 		c.id("snapshot_id", m.GetSnapshotId())

@@ -127,7 +127,7 @@ func (c *checker) shareSpecs(m *tarnv1.SetShareSpecsRequest) {
 
 func addSnapshotRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.CreateSnapshotRequest) {
-		c.moment(m.GetAt())
+		c.state(m)
 		c.optionalID("id", m.GetId())
 		c.id("share_id", m.GetShareId())
 		c.optionalName("name", m.GetName())

@@ -56,6 +56,9 @@ func (c *checker) replication(m *tarnv1.ReplicateDatasetRequest) {
 	if c.patterns("exclude", m.GetExclude()); len(m.GetExclude()) > 0 && !m.GetRecursive() {
 		c.fail("exclude", "needs recursive")
 	}
+	if m.GetBackup() && (len(m.GetAllow()) > 0 || m.GetOwnPaths()) {
+		c.fail("backup", "excludes allow and own_paths: a backup has no clients, and its copy is not mounted")
+	}
 	c.maxWait(m.GetMaxWait())
 	c.keep(m.GetKeep())
 	if _, err := KeepOf(m.GetKeepCopy()); err != nil {

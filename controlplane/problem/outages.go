@@ -36,6 +36,11 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 	t.out.SharesNotServed++
 	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(s), since: why.GetSince(), command: "tarn share show " + s.GetId()}
+	if raftfsm.IsSource(s, owner) {
+		t.addProblem(f, "%s, a backup, has got no new states%s: %s. If its data are lost, run `tarn recover %s --from %s`.",
+			t.shareText(s), outageDuration(why), ended(why.GetReason()), t.shareRef(s), t.View.CopyHost(s))
+		return
+	}
 	cause := why.GetCause()
 	if raftfsm.Mirrored(s) {
 		cause = tarnv1.ServingCause_SERVING_CAUSE_UNSPECIFIED // no failover helps, so it joins no host's outage

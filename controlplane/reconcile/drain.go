@@ -133,12 +133,16 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		plan.Replicas = append(plan.Replicas, schedule.DrainReplica{
 			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
 			Down: silent || h.GetState() != tarnv1.HostState_HOST_STATE_UP, Owner: f.GetOwnerReplicaId() == rep.GetId(),
-			Status: rep.GetStatus(), State: state, Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.hasKey(rep),
+			Status: rep.GetStatus(), State: state, Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.hasKey(rep) && !raftfsm.IsBackup(share),
 			Unreachable: r.view.ReplicaUnreachable(share, rep), Targeted: h.GetDrainTarget() != nil, Successor: r.replicaOnTarget(rep).GetId(),
 		})
 	}
 	steps := schedule.PlanDrain(plan)
 	for i := range steps {
+		if raftfsm.IsBackup(share) && steps[i].Leaving == f.GetOwnerReplicaId() {
+			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, NeedsOperator: true, Reason: fmt.Sprintf(
+				"backup %s (%s) stays, because its source never moves: unmanage its copies, and then `tarn share unmanage %[2]s` ends it", share.GetName(), shareID)}
+		}
 		if r.endsAddress(share, steps[i]) {
 			leaving, _ := r.view.Replica(steps[i].Leaving)
 			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, NeedsOperator: true, Reason: fmt.Sprintf(

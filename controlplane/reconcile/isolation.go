@@ -23,7 +23,7 @@ const standingCapability = "standing_rights"
 // the owner keeps serving when it is cut off from the control plane.
 func (r *round) updateIsolation(s *shareFacts) {
 	f := s.fencing
-	wanted := extraspec.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote) && !r.poolFailoverDue(s) && !raftfsm.Mirrored(s.Share)
+	wanted := extraspec.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote) && !r.poolFailoverDue(s) && !raftfsm.Mirrored(s.Share) && !raftfsm.IsBackup(s.Share)
 	if !wanted && !raftfsm.MayStand(s.Share) || !MayBeWritten(s.Share) || r.view.CommandVersion() < raftfsm.Version7 {
 		return
 	}

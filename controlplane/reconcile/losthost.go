@@ -56,7 +56,8 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 			continue
 		}
 		share, ok := view.Share(rep.GetShareId())
-		if !ok || share.GetFencing().GetOwnerReplicaId() != rep.GetId() || deleting(rep) || share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
+		if !ok || share.GetFencing().GetOwnerReplicaId() != rep.GetId() || deleting(rep) || raftfsm.IsBackup(share) ||
+			share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
 			continue
 		}
 		s := r.facts(share)

@@ -41,6 +41,16 @@ func MayBeWritten(share *tarnv1.Share) bool {
 // Served returns whether clients can reach a share, and if not, why. A condition that may be transient
 // counts as CHANGING for two report intervals, and as NOT_SERVED after that.
 func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
+	backup := raftfsm.IsBackup(share)
+	o.LeaseExpired = o.LeaseExpired && !backup // it needs none
+	out := o.serving(share)
+	if out.Backup = backup; backup && out.GetCause() == tarnv1.ServingCause_SERVING_CAUSE_NOT_MOUNTED {
+		out.Cause, out.Reason = tarnv1.ServingCause_SERVING_CAUSE_ERROR, o.host()+" is not ready to take its snapshots"
+	}
+	return out
+}
+
+func (o Owner) serving(share *tarnv1.Share) *tarnv1.Serving {
 	f := share.GetFencing()
 	switch {
 	case f == nil || o.Replica == nil:

@@ -200,7 +200,7 @@ func (s *search) capabilities(e *poolEntry) string {
 		if able, _ := e.caps.value(extraspec.EncryptionKey); extraspec.Encrypted(s.ExtraSpecs) && !extraspec.Truth(able) {
 			return "its ZFS cannot receive encrypted datasets"
 		}
-		return ""
+		return s.backupRefusal(e.caps)
 	}
 	if reason := s.setRefusal(e.caps); reason != "" {
 		return reason
@@ -242,6 +242,13 @@ func (s *search) setRefusal(caps *capabilitySet) string {
 		if have, known := caps.value(sp.capability); !known || !matches(have, sp.want) {
 			return specReason(sp, have, known)
 		}
+	}
+	return s.backupRefusal(caps)
+}
+
+func (s *search) backupRefusal(caps *capabilitySet) string {
+	if able, _ := caps.value(extraspec.BackupKey); able != "true" && extraspec.IsBackup(s.ExtraSpecs) {
+		return "its agent cannot keep a backup yet: upgrade tarn there"
 	}
 	return ""
 }

@@ -140,6 +140,11 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 		return nil, refused("%s on %s is the share %s, without the datasets below it", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("unmanage its copies and then the share, and repeat the command: nothing is sent again")
 	}
+	if err == nil && r.req.GetBackup() && !extraspec.IsBackup(s.GetExtraSpecs()) {
+		return nil, refused("%s on %s is the share %s, which is no backup", r.req.GetDataset(), r.from.GetName(), s.GetId()).
+			next("leave --backup out, or unmanage its copies and then the share, and repeat the command")
+	}
+	r.req.Backup = r.req.GetBackup() || extraspec.IsBackup(s.GetExtraSpecs())
 	if r.resume(s); err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
 		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
@@ -225,24 +230,32 @@ func (r *replication) policy(specs map[string]string) string {
 
 // historySpecs returns the extra specs with which a new share of such a type keeps its history from the start.
 func (r *replication) historySpecs(ofType map[string]string) map[string]string {
-	specs := map[string]string{extraspec.RevertKey: "true"}
+	specs := r.revertSpecs()
 	if policy := r.policy(ofType); policy != cmp.Or(ofType[extraspec.KeepKey], extraspec.KeepNone) {
 		specs[extraspec.KeepKey] = policy
 	}
 	return specs
 }
 
+// revertSpecs returns the extra specs that enable reverts, which a backup lacks.
+func (r *replication) revertSpecs() map[string]string {
+	if r.req.GetBackup() {
+		return map[string]string{}
+	}
+	return map[string]string{extraspec.RevertKey: "true"}
+}
+
 // lacksHistory reports whether a share has neither a copy nor the specs that an adoption by replicate gives it.
 func lacksHistory(s *tarnv1.Share) bool {
-	return !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), extraspec.RevertKey)
+	return !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), extraspec.RevertKey) && !extraspec.IsBackup(s.GetExtraSpecs())
 }
 
 // keepHistory sets the share's retention policy and enables reverts. If the share already has a copy
 // or its own revert setting, it is changed only if the request names a policy.
 func (r *replication) keepHistory(ctx context.Context, s *tarnv1.Share) error {
-	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{extraspec.RevertKey: "true"}}
+	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: r.revertSpecs()}
 	switch policy := r.policy(s.GetExtraSpecs()); {
-	case r.req.GetKeep() == "" && !lacksHistory(s):
+	case r.req.GetKeep() == "" && !lacksHistory(s), r.req.GetBackup() && policy == s.GetExtraSpecs()[extraspec.KeepKey]:
 		return nil
 	case policy == s.GetExtraSpecs()[extraspec.KeepKey]:
 	case strings.EqualFold(policy, extraspec.KeepNone):

@@ -20,6 +20,11 @@ import (
 // plan chooses the share's type, the existing copy and the copy's pool. It returns any obstacle as an
 // error.
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
+	for _, h := range []*tarnv1.Host{r.from, r.to} {
+		if r.req.GetBackup() && h.GetCapabilities()[extraspec.BackupKey] != "true" {
+			return nil, refused("the agent of %s cannot keep a backup yet", h.GetName()).next("upgrade tarn there")
+		}
+	}
 	plan, err := r.planWith(ctx, "")
 	if errors.Is(err, errOwnKey) {
 		return r.planWith(ctx, encryptedSuffix)
@@ -33,15 +38,15 @@ var errOwnKey = errors.New("the dataset has a key of its own")
 // planWith is plan for the default types whose names end in suffix.
 func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.ReplicatePlan, error) {
 	r.inPlace = keepsInPlace(r.from) && keepsInPlace(r.to)
-	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), ReplicatedType+suffix)}
-	if r.tree != nil {
-		plan.ShareType = cmp.Or(r.req.GetShareType(), TreeType+suffix)
-	}
+	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), TypeFor(r.req.GetBackup(), r.tree != nil, true, false)+suffix)}
 	t, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
+	if err == nil && extraspec.IsBackup(t.GetExtraSpecs()) != r.req.GetBackup() {
+		return nil, refused("--backup and the spec %s of share type %s do not agree", extraspec.BackupKey, t.GetName()).next("name a type that fits with --type")
+	}
 	counted := r.policy(t.GetExtraSpecs())
 	r.specs = r.historySpecs(t.GetExtraSpecs())
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait(), KeepCopy: r.req.GetKeepCopy()}
-	if r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
+	if ask.Offsite = r.req.GetBackup() && r.to.GetOffsite(); r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())
 	}
 	if _, below, _ := strings.Cut(r.req.GetDataset(), "/"); r.from == r.to && r.req.GetCopy()+r.req.GetInto() == "" {
@@ -49,7 +54,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	}
 	r.findInto(ctx, ask)
 	plan.Preview, err = r.preview(ctx, ask)
-	if plan.GetPreview().GetFinding().GetKeyLocation() != "" && r.req.GetShareType()+suffix == "" {
+	if found := plan.GetPreview().GetFinding(); (found.GetKeyLocation() != "" || r.req.GetBackup() && found.GetEncrypted()) && r.req.GetShareType()+suffix == "" {
 		return nil, errOwnKey
 	}
 	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {
@@ -72,7 +77,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	r.inPlace, r.path = found.GetInPlace(), found.GetPath()
 	if r.tree != nil {
 		r.tree.Container = found.GetContainer()
-	} else if r.req.GetShareType() == "" && !found.GetHasQuota() {
+	} else if r.req.GetShareType() == "" && !found.GetHasQuota() && !r.req.GetBackup() {
 		plan.ShareType = UnlimitedType + suffix
 	}
 	if t, err = r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}); err != nil { // it may not exist yet
@@ -123,6 +128,9 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 	}
 	_, below, _ := strings.Cut(r.req.GetDataset(), "/")
 	named := r.req.GetInto() != ""
+	if below == "" && r.req.GetBackup() { // the other pool's root stays as it is
+		below = path.Join(r.from.GetName(), r.req.GetDataset())
+	}
 	r.req.Into = cmp.Or(r.req.GetInto(), path.Join(r.pool, below))
 	ask.CopyHost, ask.NewCopy, ask.OwnPaths, ask.KeepCopy = r.to.GetName(), r.req.GetInto(), r.req.GetOwnPaths(), ""
 	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
@@ -190,6 +198,9 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 		return explained("", err).next("name the copy with --copy DATASET, or say --copy none")
 	case err != nil:
 		return err
+	case found.GetFitsBackup():
+		return refused("%s: it can become a backup, which is never promoted, reverted or served, but no share that moves: %s", r.from.GetName(), found.GetObstacle()).
+			next("repeat the command with --backup")
 	case found.GetObstacle() != "":
 		return refused("%s: %s", r.from.GetName(), found.GetObstacle()).err
 	case p.GetCopy().GetObstacle() != "" && found.GetInPlace():

@@ -49,14 +49,17 @@ const (
 	ReplicatedType = "replicated"
 	UnlimitedType  = "replicated-no-quota"
 	TreeType       = "replicated-tree"
+	BackupType     = "backup"
 )
 
-// encryptedSuffix follows those names for a dataset with a key of its own.
+// encryptedSuffix follows those names for a dataset with a key of its own, and for any encrypted backup.
 const encryptedSuffix = "-encrypted"
 
 // TypeFor returns the name of the one of those types that fits a share.
-func TypeFor(tree, quota, encrypted bool) (name string) {
+func TypeFor(backup, tree, quota, encrypted bool) (name string) {
 	switch {
+	case backup:
+		name = BackupType
 	case tree:
 		name = TreeType
 	case quota:
@@ -89,8 +92,11 @@ func typeSpecs(name string) map[string]string {
 	if name != ReplicatedType {
 		specs[extraspec.QuotaKey] = "none"
 	}
-	if name == TreeType {
+	if name == TreeType || name == BackupType {
 		specs[extraspec.ReplicationTypeKey] = "dr"
+	}
+	if name == BackupType { // its clones use the key of their copy
+		specs[extraspec.BackupKey], specs[extraspec.FromSnapshotKey] = "on", "true"
 	}
 	return specs
 }

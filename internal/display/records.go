@@ -159,7 +159,7 @@ func Served(share *tarnv1.Share) string {
 func ServedWord(s *tarnv1.Serving) string {
 	switch s.GetState() {
 	case tarnv1.ServingState_SERVING_STATE_SERVED:
-		return "yes"
+		return map[bool]string{false: "yes", true: "backup"}[s.GetBackup()]
 	case tarnv1.ServingState_SERVING_STATE_CHANGING:
 		return "changing"
 	case tarnv1.ServingState_SERVING_STATE_NOT_SERVED:

@@ -24,6 +24,7 @@ const (
 	AddressKey      = "tarn:address"
 	AddressPoolKey  = "tarn:address_pool"
 	AutoFailoverKey = "tarn:auto_failover"
+	BackupKey       = "tarn:backup"     // also the capability of hosts that can keep backups
 	EncryptionKey   = "tarn:encryption" // also the capability of pools that support encrypted shares
 	FsidOnLossKey   = "tarn:fsid_on_loss"
 	GroupKey        = "tarn:group"

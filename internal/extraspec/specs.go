@@ -19,6 +19,9 @@ const DefaultMode = 0o777
 // DefaultRPO is the RPO of a share without tarn:rpo.
 const DefaultRPO = time.Minute
 
+// BackupRPO is DefaultRPO for a backup.
+const BackupRPO = 15 * time.Minute
+
 // Limits of tarn:rpo.
 const (
 	MinRPO = time.Second
@@ -51,6 +54,7 @@ type Specs struct {
 	Encryption                        bool          // at rest and, as raw streams, between hosts
 	AutoFailover                      time.Duration // largest loss of an automatic failover; 0 disables it
 	KeepFsidOnLoss                    bool          // keep clients' file handles valid after a loss
+	Backup                            bool          // the active replica never moves, and its datasets stay as they are
 }
 
 // Error is the error of Parse.
@@ -117,7 +121,9 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 			violate(key, "is unknown; the keys of tarn are "+strings.Join(tarnKeys(readers), ", "))
 		}
 	}
-	if out.Encryption && out.CreateShareFromSnapshotSupport {
+	if out.Backup {
+		out.checkBackup(specs, violate)
+	} else if out.Encryption && out.CreateShareFromSnapshotSupport {
 		violate(EncryptionKey, "excludes "+FromSnapshotKey+": a clone cannot have a key of its own")
 	}
 	if out.AutoFailover > 0 && !hasSecondaries(out.ReplicationType) {
@@ -164,6 +170,22 @@ func (s *Specs) checkWritable(specs map[string]string, violate func(key, rule st
 	}
 }
 
+// checkBackup calls violate for each spec that asks for a feature that backups lack, and sets their default RPO.
+func (s *Specs) checkBackup(specs map[string]string, violate func(key, rule string)) {
+	if specs[RPOKey] == "" {
+		s.RPO = BackupRPO
+	}
+	if s.ReplicationType != tarnv1.ReplicationType_REPLICATION_TYPE_DR {
+		violate(BackupKey, "needs "+ReplicationTypeKey+" dr: the copies of a backup are not mounted")
+	}
+	asked := map[string]bool{ServersKey: s.DriverHandlesShareServers, RevertKey: s.RevertToSnapshotSupport, AutoFailoverKey: s.AutoFailover > 0}
+	for _, key := range []string{ServersKey, RevertKey, AutoFailoverKey, AddressKey, AddressPoolKey, OwnerKey, GroupKey, ModeKey} {
+		if on, isSwitch := asked[key]; on || !isSwitch && specs[key] != "" {
+			violate(key, "is not available for a backup, which is never served, moved or changed")
+		}
+	}
+}
+
 func hasSecondaries(t tarnv1.ReplicationType) bool {
 	return t == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE || t == tarnv1.ReplicationType_REPLICATION_TYPE_DR
 }
@@ -193,6 +215,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		RPOKey:             func(v string) (err error) { s.RPO, err = parseRPO(v); return err },
 		RateLimitKey:       func(v string) (err error) { s.RateLimitBytesPerSecond, err = ParseRate(v); return err },
 		KeepKey:            func(v string) (err error) { s.Keep, err = ParseKeep(v); return err },
+		BackupKey:          boolInto(&s.Backup),
 		EncryptionKey:      boolInto(&s.Encryption),
 		SquashKey:          func(v string) (err error) { s.Squash, err = parseSquash(v); return err },
 		OwnerKey:           func(v string) (err error) { s.Owner, err = parseID(v); return err },
@@ -295,11 +318,14 @@ func AutoFailover(specs map[string]string) time.Duration {
 // Encrypted reports whether tarn:encryption is on.
 func Encrypted(specs map[string]string) bool { return Truth(specs[EncryptionKey]) }
 
+// IsBackup reports whether tarn:backup is on.
+func IsBackup(specs map[string]string) bool { return specs[BackupKey] != "" && Truth(specs[BackupKey]) }
+
 // ServesInIsolation reports that tarn:on_isolation is serve. Without that spec it returns byDefault.
 func ServesInIsolation(specs map[string]string, byDefault bool) bool {
 	v := specs[OnIsolationKey]
 	return v == "serve" || v == "" && byDefault
 }
 
-// NoQuota reports that tarn:quota is none: the share's size is not enforced.
-func NoQuota(specs map[string]string) bool { return specs[QuotaKey] == "none" }
+// NoQuota reports that the share's size is not enforced: tarn:quota is none, or it is a backup.
+func NoQuota(specs map[string]string) bool { return specs[QuotaKey] == "none" || IsBackup(specs) }

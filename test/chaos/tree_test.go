@@ -21,6 +21,8 @@ import (
 // treeRun is a share group on the real pools of two hosts. A user changes its datasets on the host that serves it.
 type treeRun struct {
 	*run
+	// backup means that the group is a backup.
+	backup bool
 	chance *rand.Rand
 	// files has the name of one file in each dataset that was created and not destroyed.
 	files map[string]bool
@@ -31,8 +33,13 @@ type treeRun struct {
 // The schedules of TestChaos, while members are created, renamed, swapped and destroyed. The members always have one
 // owner, and no copy has the file of another member. Afterwards the copy has the owner's datasets, and no file is gone
 // from the disks.
-func TestChaosOfATree(t *testing.T) {
-	r := &treeRun{chance: rand.New(rand.NewPCG(suite.seed, 0)), files: map[string]bool{}, seenOn: map[string]map[string]bool{}}
+func TestChaosOfATree(t *testing.T) { shakeTree(t, false, (*treeRun).moveAndCompare) }
+
+// The same for a backup, whose promotions are all refused. Its copy is never mounted, and a recovery brings every file.
+func TestChaosOfABackup(t *testing.T) { shakeTree(t, true, (*treeRun).recoverAndCompare) }
+
+func shakeTree(t *testing.T, backup bool, compare func(*treeRun) error) {
+	r := &treeRun{backup: backup, chance: rand.New(rand.NewPCG(suite.seed, 0)), files: map[string]bool{}, seenOn: map[string]map[string]bool{}}
 	r.run = &run{arena: newArena(t, dev.Options{Servers: servers, Agents: 2, Zones: 2, Storage: "zfs"}), counts: map[string]int{}, discarded: map[string]bool{}}
 	r.seen = newObserver(r.arena)
 	t.Logf("repeat with: make chaos SEED=%d", suite.seed)
@@ -49,7 +56,7 @@ func TestChaosOfATree(t *testing.T) {
 	for n, begun := suite.first, time.Now(); n < suite.first+suite.schedules && time.Since(begun) < suite.time/3 && !t.Failed(); n++ {
 		r.schedule(n)
 	}
-	if err := r.moveAndCompare(); err != nil && !t.Failed() {
+	if err := compare(r); err != nil && !t.Failed() {
 		t.Error(err)
 	}
 	t.Log(r.counts)
@@ -86,10 +93,18 @@ func (r *treeRun) plant() error {
 		}
 	}
 	_, err := r.on("agent1", `n=0; for d in "" /a /a/b /c /e; do n=$((n+1)); zfs create $T$d; echo $n >$M$d/d0-0$n.file; done`)
+	kind := "--own-paths"
+	if r.backup && err == nil {
+		kind = "--backup"
+		_, err = r.on("agent1", suite.binary+" allow-dataset --backup -r $T --config "+filepath.Join(r.Dir(), "config", "agent1.toml"))
+	}
 	if err == nil {
 		err = eventually(r.t.Context(), patience, func(ctx context.Context) error { // the log has to reach its version
-			return r.tarn(ctx, "replicate -r "+r.root("agent1")+" --from agent1 --to agent2 --into "+r.root("agent2")+" --own-paths --yes")
+			return r.tarn(ctx, "replicate -r "+r.root("agent1")+" --from agent1 --to agent2 --into "+r.root("agent2")+" --yes "+kind)
 		})
+	}
+	if r.backup && err == nil {
+		err = r.tarn(r.t.Context(), "share set tree --rpo 20s")
 	}
 	if err != nil {
 		return err
@@ -314,6 +329,12 @@ func (r *treeRun) whole(ctx context.Context) error {
 	for _, host := range r.names(dev.Agent) {
 		r.tidy(host)
 	}
+	if r.backup { // as a boot does
+		_, _ = r.on("agent1", "zfs mount -a") // the comparison shows its failures
+		if out, _ := r.on("agent2", "zfs mount -a || true; zfs list -rH -o name,mounted $T"); hostOf(owner) != "agent1" || strings.Contains(out, "\tyes") {
+			r.report(fmt.Errorf("a backup is active on %s, and its copy is\n%s", hostOf(owner), out))
+		}
+	}
 	if advice := takeIn.FindString(owner.GetObserved().GetError().GetMessage()); advice != "" {
 		_, _ = r.on(hostOf(owner), advice)
 	}
@@ -353,20 +374,41 @@ func (r *treeRun) leftBehind(host string) (prune string, err error) {
 	return prune, errors.Join(err, unlisted)
 }
 
+const listFiles = "cd $M; find . -type f | sort | xargs -r grep -H ."
+
+// recoverAndCompare requires that a recovery of the backup's present state has every file.
+func (r *treeRun) recoverAndCompare() error {
+	ctx := r.t.Context()
+	before, err := r.on("agent1", listFiles)
+	err = errors.Join(err, r.tarn(ctx, "replica resync tree/agent2 --wait"), r.tarn(ctx, "recover tree --from agent2 --to agent1 --yes --timeout 3m --into "+r.root("agent1")+"-back"))
+	if err != nil {
+		return err
+	}
+	after, err := r.on("agent1", "T=$T-back M=$M-back; for d in $(zfs list -rH -o name $T); do zfs set mountpoint=$M${d#$T} $d; zfs set readonly=off $d; zfs mount $d; done; "+listFiles)
+	if err != nil || after != before {
+		return fmt.Errorf("the files were\n%s\nand are after a recovery\n%s%v", before, after, err)
+	}
+	return r.findEachFile(before)
+}
+
 // moveAndCompare requires that a planned promotion keeps every file, and that each file is still on a disk.
 func (r *treeRun) moveAndCompare() error {
-	const list = "cd $M; find . -type f | sort | xargs -r grep -H ."
 	_, copies := r.seen.owner(r.shares[0])
 	to := hostOf(copies[0])
 	mounts, _ := r.on(r.owner(), "grep $M /proc/self/mountinfo") // only for the message
-	before, err := r.on(r.owner(), list)
+	before, err := r.on(r.owner(), listFiles)
 	skip, unlisted := r.leftBehind(to)
 	if err = errors.Join(err, unlisted, r.tarn(r.t.Context(), "group promote tree --wait --timeout 2m --to "+to)); err != nil {
 		return err
 	}
-	if after, err := r.on(to, strings.Replace(list, "-type f", skip+"-type f -print", 1)); err != nil || after != before {
+	if after, err := r.on(to, strings.Replace(listFiles, "-type f", skip+"-type f -print", 1)); err != nil || after != before {
 		return fmt.Errorf("the files were\n%s\nand are after a planned promotion\n%s%v\nThe former owner had mounted\n%s", before, after, err, mounts)
 	}
+	return r.findEachFile(before)
+}
+
+// findEachFile requires that each file is among the present ones, or in a snapshot on a disk.
+func (r *treeRun) findEachFile(present string) error {
 	var streams string
 	for _, host := range r.names(dev.Agent) {
 		found, err := r.on(host, "for s in $(zfs list -rH -t snapshot -o name ${T%%/*} | grep @written); do zfs send $s; done | grep -aoE 'd[0-9]+-[0-9]+[.]file' || true")
@@ -375,7 +417,7 @@ func (r *treeRun) moveAndCompare() error {
 		}
 	}
 	for file, written := range r.files {
-		if written && !strings.Contains(before, file) && !slices.Contains(strings.Fields(streams), file) {
+		if written && !strings.Contains(present, file) && !slices.Contains(strings.Fields(streams), file) {
 			return fmt.Errorf("I7: %s is neither in the group nor on a disk", file)
 		}
 	}

@@ -13,11 +13,29 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/local"
 	"tarn/cmd/tarn/past"
+	"tarn/zfs"
 )
 
 type fileCmd struct {
 	History fileHistory `cmd:"" help:"List the versions of a file, or the deleted and changed entries of a directory."`
 	Restore fileRestore `cmd:"" help:"Bring back an earlier version of a file or a directory."`
+	Device  fileDevice  `cmd:"" help:"As root, give a state of a volume a device."`
+}
+
+type fileDevice struct {
+	Volume string `arg:"" help:"Full name of a volume on this machine, or of the source of a copy here."`
+	At     moment `help:"Take the state of this time: ${times}. Defaults to the newest." placeholder:"TIME"`
+	consistentFlag
+}
+
+func (c *fileDevice) Run(ctx context.Context, a *app) error {
+	clone, state, err := past.CloneVolume(ctx, c.Volume, c.At.name, c.At.orNow(), c.Consistent)
+	if err != nil {
+		return err
+	}
+	a.PrintResult(zfs.VolumeDevice(clone), "%s has the state of %s", zfs.VolumeDevice(clone), stateText(state.Name, state.Creation))
+	fmt.Fprintf(a.stderr, "it is a clone, which takes all writes and keeps the state from being pruned. To remove it: zfs destroy %s\n", clone)
+	return nil
 }
 
 type fileHistory struct {
@@ -140,6 +158,7 @@ type fileRestore struct {
 	At        moment `help:"Take the version of this time: ${times}. Defaults to the newest earlier version." placeholder:"TIME"`
 	To        string `help:"Write it to this path, or into this directory. Defaults to its own place." placeholder:"PATH"`
 	Overwrite bool   `help:"Replace existing files that differ. Without it, an existing directory gets only the entries that it lacks."`
+	consistentFlag
 }
 
 func (c *fileRestore) Run(ctx context.Context, a *app) error {
@@ -164,6 +183,9 @@ func (c *fileRestore) Run(ctx context.Context, a *app) error {
 }
 
 func (c *fileRestore) moment(ctx context.Context, t *past.Tree) (past.Moment, error) {
+	if c.Consistent && c.At.name == "" {
+		return t.Marked(c.At.orNow())
+	}
 	if c.At.given() {
 		return t.At(c.At.name, c.At.AsTime())
 	}

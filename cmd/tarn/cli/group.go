@@ -221,6 +221,9 @@ func printTreePlan(w io.Writer, tree *tarnv1.TreeSurvey) {
 	if n := int(tree.GetCloneCount()); n > 0 {
 		fmt.Fprintf(w, "  sent whole: %s, which need %s on the copy\n", command.Plural(n, "clone"), bytesText(tree.GetCloneBytes()))
 	}
+	if tree.GetFitsBackup() {
+		fmt.Fprintf(w, "  with --backup it takes the datasets that are named next, too. But %s\n", backupLimits)
+	}
 	for _, obstacle := range tree.GetObstacles() {
 		fmt.Fprintf(w, "  a problem until it is excluded or corrected: %s\n", command.Printable(obstacle))
 	}

@@ -19,6 +19,7 @@ import (
 type shareHistory struct {
 	Share string `arg:"" help:"Name, id, dataset or path of the share."`
 	At    moment `help:"List only the newest state at or before this time: ${times}." placeholder:"TIME"`
+	consistentFlag
 	maxWaitFlags
 }
 
@@ -30,7 +31,7 @@ func (c *shareHistory) Run(ctx context.Context, a *app, api *client.Client) erro
 	if err := c.At.lookUp(ctx, a, id); err != nil {
 		return err
 	}
-	h, err := api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: id, At: c.At.Timestamp, MaxWait: c.wait()})
+	h, err := api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: id, At: c.At.Timestamp, Consistent: c.Consistent, MaxWait: c.wait()})
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -32,6 +33,7 @@ type listedShare struct {
 	Members int32        `json:"members"`
 	Active  string       `json:"active"`
 	Served  bool         `json:"served"`
+	Backup  bool         `json:"backup"`
 	Copies  []listedCopy `json:"copies"`
 	// Oldest is the time of the oldest state that any replica has.
 	Oldest    time.Time `json:"oldest_state,omitzero"`
@@ -96,7 +98,7 @@ func (c *listCmd) rows(ctx context.Context, a *app, shares []*tarnv1.Share) ([]l
 }
 
 func describeShare(s *tarnv1.Share, replicas []*tarnv1.Replica) listedShare {
-	row := listedShare{ID: s.GetId(), Name: s.GetName(), Members: s.GetMembers(), Copies: []listedCopy{}, share: s,
+	row := listedShare{ID: s.GetId(), Name: s.GetName(), Members: s.GetMembers(), Copies: []listedCopy{}, share: s, Backup: extraspec.IsBackup(s.GetExtraSpecs()),
 		Served: s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED}
 	for _, r := range replicas {
 		if row.addHistory(r); r.GetId() == s.GetFencing().GetOwnerReplicaId() || isActive(r) && row.Active == "" {
@@ -193,7 +195,9 @@ func (row listedShare) cells() []string {
 	if row.share.GetTree() != nil {
 		cells[1] = strings.TrimSpace(fmt.Sprintf("%s and %d below", row.Dataset, row.Members))
 	}
-	if !row.Served {
+	if row.Backup {
+		cells[2] += map[bool]string{true: " (backup)", false: " (backup: " + strings.TrimPrefix(display.ServedWord(row.share.GetServing()), "no: ") + ")"}[row.Served]
+	} else if !row.Served {
 		cells[2] += " (served: " + display.ServedWord(row.share.GetServing()) + ")"
 	}
 	if !row.Oldest.IsZero() {

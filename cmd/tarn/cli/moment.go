@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,8 @@ func (m *moment) UnmarshalText(text []byte) error {
 }
 
 func (m *moment) given() bool { return m.Timestamp != nil || m.name != "" }
+
+func (m *moment) orNow() time.Time { return cmp.Or(m.Timestamp, timestamppb.Now()).AsTime() }
 
 // lookUp replaces the name of one of a share's states by its time.
 func (m *moment) lookUp(ctx context.Context, a *app, shareID string) error {
@@ -191,3 +194,8 @@ func unitOf(word string) time.Duration {
 
 // localText formats a time in the local zone, in a form that is valid as a TIME argument.
 func localText(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.RFC3339) }
+
+// consistentFlag goes with a TIME argument.
+type consistentFlag struct {
+	Consistent bool `help:"Choose only among the states that tarn mark has taken."`
+}

@@ -11,6 +11,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -31,6 +32,9 @@ func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	s, err := a.share(ctx, c.Share)
 	if err != nil {
 		return err
+	}
+	if extraspec.IsBackup(s.GetExtraSpecs()) {
+		return c.refuseBackup(ctx, a, s)
 	}
 	if s.GetMemberName() != "" {
 		return usage("%s is a member of a tree, which moves as one", c.Share).next("tarn promote %s", shellWord(strings.TrimSuffix(s.GetName(), "/"+s.GetMemberName())))
@@ -55,6 +59,15 @@ func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	}
 	a.PrintResult(to.GetId(), "%s is served by %s", command.Printable(cmp.Or(s.GetName(), s.GetId())), display.PlaceAmong(to, all))
 	return nil
+}
+
+func (c *promoteCmd) refuseBackup(ctx context.Context, a *app, s *tarnv1.Share) error {
+	all, _ := a.replicas(ctx, &tarnv1.ListReplicasRequest{ShareId: s.GetId()}) // without them the command names no host
+	from := "HOST"
+	for _, r := range slices.DeleteFunc(all, isActive) {
+		from = placeOf(r.GetHost(), from)
+	}
+	return fail(exitRefused, "%s is a backup, which never moves", c.Share).next("`tarn recover %s --from %s` brings its data back as new datasets", shellWord(c.Share), cmp.Or(c.To, from))
 }
 
 func ownerIsDead(host string) error {

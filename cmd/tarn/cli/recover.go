@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent"
 	"tarn/cmd/tarn/command"
@@ -35,12 +36,23 @@ type recoverCmd struct {
 	Name string `arg:"" help:"Name or id of a share, a group or a member, or the dataset of a copy."`
 	From string `required:"" help:"Host that has the copy, as HOST or HOST#POOL." placeholder:"HOST"`
 	Into string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former owner is known to be lost." placeholder:"DATASET"`
+	At   moment `help:"Make a new share whose history ends with the state at this time: ${times}." placeholder:"TIME"`
+	consistentFlag
 	recoverFlags
 }
 
 // Run brings one share back, beside its owner if that is not known to be lost.
 func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true}
+	if c.At.name != "" {
+		id, err := a.shareID(ctx, c.Name)
+		if err = cmp.Or(err, c.At.lookUp(ctx, a, id)); err != nil {
+			return err
+		}
+	}
+	if req.At, req.Consistent = c.At.Timestamp, c.Consistent; c.Consistent && req.At == nil {
+		req.At = timestamppb.Now()
+	}
 	err := c.recover(ctx, a, req)
 	if connect.CodeOf(err) == connect.CodeNotFound && req.GetDryRun() && strings.Contains(c.Name, "/") {
 		if s, unknown := a.shareAt(ctx, c.Name); unknown == nil {
@@ -82,6 +94,7 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	printRecovery(a.stderr, req, plan)
 	if c.DryRun && len(plan.GetShares()) > 0 {
 		printLeft(a.stderr, req, plan)
+		c.finishBackups(a, req, plan, own.Name)
 		return nil
 	}
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() == "" }) {
@@ -96,7 +109,25 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	if printLeft(a.stderr, req, plan); len(heirs) > 0 {
 		err = replicaView.printList(a, a.stdout, heirs)
 	}
+	c.finishBackups(a, req, plan, own.Name)
 	return cmp.Or(err, incomplete(req, plan))
+}
+
+// finishBackups prints the commands that make the recovered backups usable. Root runs the harmless ones if they have
+// arrived on this machine, whose name is here.
+func (c *recoverFlags) finishBackups(a *app, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery, here string) {
+	host, _, _ := strings.Cut(req.GetToHost(), "#")
+	for _, s := range plan.GetShares() {
+		all := arrival(s.GetRecorded())
+		if len(all) == 0 || s.GetObstacle() != "" && !c.DryRun {
+			continue
+		}
+		unset := all.steps(true)
+		if !c.DryRun && host == here && os.Geteuid() == 0 {
+			unset = all.setHarmless(a.stderr)
+		}
+		all.printNextSteps(a.stdout, host, unset)
+	}
 }
 
 // restorePatience is how long hosts may take to report after a restore.
@@ -139,7 +170,7 @@ func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req 
 	}
 	host, _, _ := strings.Cut(req.GetToHost(), "#")
 	for _, s := range plan.GetShares() {
-		if s.GetGroup() && s.GetObstacle() == "" && host == own.Name && os.Geteuid() == 0 {
+		if s.GetGroup() && len(s.GetRecorded()) == 0 && s.GetObstacle() == "" && host == own.Name && os.Geteuid() == 0 {
 			if err := agent.HandNewTree(own, s.GetDataset(), treePath(s)); err != nil {
 				return nil, err
 			}
@@ -164,6 +195,9 @@ func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.R
 			tarnv1.RecoveryKind_RECOVERY_KIND_LOST: "comes back", tarnv1.RecoveryKind_RECOVERY_KIND_FOUND: "is not in the cluster, and comes back without access rules",
 			tarnv1.RecoveryKind_RECOVERY_KIND_NEW: "is a new share, without the former path, address and access rules", tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN: "is back, or on its way",
 		}[s.GetKind()]
+		if len(s.GetRecorded()) > 0 && s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_NEW {
+			verb = "comes back from a backup, and is no share afterwards"
+		}
 		fmt.Fprintf(w, "%q %s: %s with %s, %s\n", s.GetName(), verb, command.Plural(int(s.GetDatasets()), "dataset"), command.Plural(int(s.GetStates()), "state"), bytesText(s.GetUsedBytes()))
 		if s.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN {
 			printRecovered(w, req, s)
@@ -171,20 +205,26 @@ func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.R
 			fmt.Fprintln(w, "  --into DATASET makes another share of the copy")
 		}
 	}
-	if len(plan.GetShares()) > 0 {
+	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetRecorded()) == 0 }) {
 		fmt.Fprintln(w, "No recovered state is pruned for 30 days. A recovery from an off-site host withdraws all orders that wait there.")
 	}
 }
 
 func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
-	if s.GetDataset() != "" {
+	backup := len(s.GetRecorded()) > 0
+	if backup {
+		fmt.Fprintf(w, "  it is the dataset %s on %s, and is not mounted. --dry-run prints the commands that follow its arrival\n", s.GetDataset(), req.GetToHost())
+	} else if s.GetDataset() != "" {
 		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
 	}
 	fmt.Fprintf(w, "  it goes on from the state of %s\n", localText(s.GetMoment()))
+	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {
+		fmt.Fprintf(w, "  each dataset has its newest state at or before that time; the oldest of those is of %s\n", localText(first))
+	}
 	if newer := s.GetNewerMembers(); len(newer) > 0 {
 		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", command.SomeOf(newer))
 	}
-	if s.GetGroup() {
+	if s.GetGroup() && !backup {
 		fmt.Fprintf(w, "  root hands the tree to tarn. On another host than this, run there: tarn allow-dataset -r %s %s\n", shellWord(s.GetDataset()), shellWord(treePath(s)))
 	}
 	if len(s.GetGivenUp()) > 0 {
@@ -206,6 +246,7 @@ func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recov
 		kind := map[tarnv1.LeftReason]string{
 			tarnv1.LeftReason_LEFT_REASON_DIVERGENT: "a divergent copy", tarnv1.LeftReason_LEFT_REASON_FORMER: "a former share or member",
 			tarnv1.LeftReason_LEFT_REASON_OLDER: "an older copy", tarnv1.LeftReason_LEFT_REASON_UNLABELLED: "a copy without a description",
+			tarnv1.LeftReason_LEFT_REASON_BACKUP: "a backup", tarnv1.LeftReason_LEFT_REASON_NO_STATE: "a dataset without such a state, but",
 		}[c.GetReason()]
 		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, localText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
 	}
@@ -239,7 +280,7 @@ func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
 	return nil
 }
 
-// awaitRecovery waits until the shares of a plan are served, and returns their active replicas.
+// awaitRecovery waits until the shares of a plan are served, and returns their active replicas. A backup ends instead.
 func (a *app) awaitRecovery(ctx context.Context, timeout time.Duration, plan *tarnv1.Recovery) (heirs []*tarnv1.Replica, err error) {
 	for _, s := range plan.GetShares() {
 		if s.GetObstacle() != "" {
@@ -248,11 +289,16 @@ func (a *app) awaitRecovery(ctx context.Context, timeout time.Duration, plan *ta
 		var heir *tarnv1.Replica
 		a.SetPending("the shares come back all the same", "the same command goes on waiting")
 		err := a.await(ctx, waitFlags{Timeout: timeout}, fmt.Sprintf("share %q", s.GetName()), func(ctx context.Context) (p progress, err error) {
-			heir, p, err = a.recoveryProgress(ctx, s.GetShareId())
+			if heir, p, err = a.recoveryProgress(ctx, s.GetShareId()); len(s.GetRecorded()) > 0 && connect.CodeOf(err) == connect.CodeNotFound {
+				return progress{done: true, text: "has arrived"}, nil
+			}
 			return p, err
 		})
-		if heirs = append(heirs, heir); err != nil {
+		if err != nil {
 			return nil, err
+		}
+		if len(s.GetRecorded()) == 0 {
+			heirs = append(heirs, heir)
 		}
 	}
 	return heirs, nil
@@ -281,7 +327,7 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 	if err == nil && !slices.ContainsFunc(slices.Collect(maps.Values(parts)), missing) && s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED {
 		p = progress{done: true, text: "served"}
 	} else if s.GetFencing().GetRecoveringFrom() == "" && p.text == "receives" {
-		p.text = "has arrived, and is being mounted"
+		p.text = map[bool]string{false: "has arrived, and is being mounted", true: "has arrived, and is being handed over"}[s.GetServing().GetBackup()]
 	}
 	return heir, p, err
 }

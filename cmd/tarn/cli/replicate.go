@@ -27,6 +27,8 @@ type replicateCmd struct {
 	Dataset   string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
 	Recursive bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree."`
 	Exclude   []string      `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
+	Backup    bool          `help:"Make a backup: any dataset fits, also a pool's root or a volume, and stays as it is. A backup is never promoted."`
+	WithKeys  bool          `help:"With --backup, as root: confirm that an off-site host may get tarn's own keys unencrypted."`
 	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
 	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
@@ -84,6 +86,12 @@ func (c *replicateCmd) check() error {
 	if len(c.Exclude) > 0 && !c.Recursive {
 		return usage("--exclude needs -r")
 	}
+	if c.WithKeys && !c.Backup {
+		return usage("--with-keys needs --backup")
+	}
+	if c.Backup && (len(c.Allow) > 0 || c.OwnPaths) {
+		return usage("a backup has no clients, and its copy is not mounted").next("leave --allow and --own-paths out")
+	}
 	for _, to := range c.Allow {
 		prefix, err := netip.ParsePrefix(to)
 		if _, single := netip.ParseAddr(to); single != nil && (err != nil || prefix != prefix.Masked()) {
@@ -109,16 +117,16 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	own, unread := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
 	if unread == nil && os.Geteuid() == 0 && cmp.Or(c.From, own.Name) == own.Name {
 		// Root's own command hands the dataset over. If that fails, the plan names the remedy.
-		takeBack, _ := agent.Hand(ctx, own.Defaults(), c.Dataset, c.Recursive)
+		takeBack, _ := c.hand(ctx, own.Defaults())
 		defer func() {
-			if answer.GetShare() == nil {
+			if answer.GetShare() == nil || c.Backup && c.DryRun {
 				err = cmp.Or(err, takeBack())
 			}
 		}()
 	}
 	answer, err = a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
 		Dataset: c.Dataset, FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Allow: c.Allow, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths, Name: c.Name, ShareType: c.Type,
-		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, Recursive: c.Recursive, Exclude: c.Exclude, DryRun: true, MaxWait: durationpb.New(planPatience),
+		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, Recursive: c.Recursive, Exclude: c.Exclude, Backup: c.Backup, DryRun: true, MaxWait: durationpb.New(planPatience),
 	})
 	if err != nil {
 		return nil, err
@@ -128,7 +136,11 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 		fmt.Fprintf(a.stderr, "%s on %s has become share %s already, and gets its copy on %s\n", c.Dataset, req.GetFromHost(), command.Printable(cmp.Or(answer.GetShare().GetName(), answer.GetShare().GetId())), c.To)
 		return answer, c.confirmPolicy(ctx, a, answer.GetShare(), req.GetKeep())
 	}
-	c.printPlan(a.stderr, req, answer.GetPlan())
+	if c.Backup {
+		c.printBackupPlan(a.stderr, req, answer.GetPlan())
+	} else {
+		c.printPlan(a.stderr, req, answer.GetPlan())
+	}
 	if c.printHistoryPlan(a.stderr, req, answer.GetPlan()); c.DryRun {
 		return answer, nil
 	}
@@ -136,6 +148,13 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 		return nil, err
 	}
 	return a.replicateDataset(ctx, req)
+}
+
+func (c *replicateCmd) hand(ctx context.Context, own agent.Config) (takeBack func() error, err error) {
+	if c.Backup {
+		return agent.AllowBackup(own, c.Dataset, c.Recursive, c.WithKeys)
+	}
+	return agent.Hand(ctx, own, c.Dataset, c.Recursive)
 }
 
 // confirmPolicy is confirmLoss for a share that exists already.
@@ -277,7 +296,12 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		fmt.Fprintf(w, "  changed on %s since the last snapshot, perhaps only by a mount: %s\n", to, command.Plural(n, "dataset"))
 		fmt.Fprintf(w, "  those changes are kept as divergent copies, until `tarn replica divergent purge %s --reason WHY`\n", shellWord(req.GetName()))
 	}
-	if host, _, _ := strings.Cut(to, "#"); host == req.GetFromHost() {
+	if host, _, _ := strings.Cut(to, "#"); c.Backup {
+		fmt.Fprintf(w, "  the copy %s is never mounted, and its volumes have no devices\n", cmp.Or(req.GetInto(), req.GetCopy()))
+		if host == req.GetFromHost() {
+			fmt.Fprintf(w, "  it may be away for a day, and protects from the loss of a pool, but not from that of %s\n", host)
+		}
+	} else if host == req.GetFromHost() {
 		fmt.Fprintf(w, "  the local copy %s may be away for a day, and is mounted only by a promotion\n", cmp.Or(req.GetInto(), req.GetCopy()))
 		fmt.Fprintf(w, "  it protects from the loss of a pool, but not from that of %s\n", host)
 	} else if c.Recursive {

@@ -11,6 +11,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -20,6 +21,7 @@ type shareRevert struct {
 	Share    string `arg:"" help:"Name, id, dataset or path of the share."`
 	Snapshot string `arg:"" optional:"" help:"Name or id of the share's latest snapshot."`
 	At       moment `aliases:"to" help:"Revert to the state at this time instead of a snapshot: ${times}." placeholder:"TIME"`
+	consistentFlag
 }
 
 func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -32,6 +34,9 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	}
 	if s.GetMirror() != nil {
 		return fail(exitRefused, "revert is not available for writable shares").next("`tarn share create --snapshot SNAPSHOT --size GIB` makes a new share from a snapshot")
+	}
+	if extraspec.IsBackup(s.GetExtraSpecs()) { // the refusal names the next command
+		c.Yes = true
 	}
 	req, target, err := c.request(ctx, a, s.GetId())
 	if err != nil {
@@ -67,7 +72,7 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 	if err := c.At.lookUp(ctx, a, shareID); err != nil {
 		return nil, "", err
 	}
-	req = &tarnv1.RevertShareRequest{Id: shareID, At: c.At.Timestamp}
+	req = &tarnv1.RevertShareRequest{Id: shareID, At: c.At.Timestamp, Consistent: c.Consistent}
 	if c.Snapshot != "" {
 		snap, err := a.snapshotOf(ctx, shareID, c.Snapshot)
 		req.SnapshotId = snap.GetId()
@@ -76,7 +81,7 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 	if !a.WillAsk(c.Yes) {
 		return req, "", nil
 	}
-	h, err := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: shareID, At: req.GetAt()})
+	h, err := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: shareID, At: req.GetAt(), Consistent: c.Consistent})
 	for _, state := range h.GetStates() {
 		req.ExpectedGuid, target = state.GetGuid(), "its state of "+localText(state.GetTakenAt())
 	}

@@ -27,7 +27,7 @@ type root struct {
 	File      fileCmd         `cmd:"" group:"everyday" help:"Find and restore earlier versions of files and directories."`
 	Promote   promoteCmd      `cmd:"" group:"everyday" help:"Move a share or a tree to its copy, without loss."`
 	Takeover  takeoverCmd     `cmd:"" group:"everyday" help:"Take over the shares of a server that is off."`
-	Recover   recoverCmd      `cmd:"" group:"everyday" help:"Bring a lost share or member back from a copy."`
+	Recover   recoverCmd      `cmd:"" group:"everyday" help:"Bring a lost share, a member or a backup back from a copy."`
 	Doctor    local.DoctorCmd `cmd:"" group:"everyday" help:"Check this machine, and print a fix for each problem."`
 
 	Share        shareCmd              `cmd:"" group:"shares" help:"File shares."`
@@ -35,6 +35,7 @@ type root struct {
 	Replica      replicaCmd            `cmd:"" group:"shares" help:"Copies of a share on other pools or hosts."`
 	Snapshot     snapshotCmd           `cmd:"" group:"shares" help:"Snapshots of a share, on all its replicas."`
 	Access       accessCmd             `cmd:"" group:"shares" help:"Rules for which clients may access a share."`
+	Mark         local.MarkCmd         `cmd:"" group:"shares" help:"As root, take a consistent state of shares on this machine, at one instant."`
 	Offsite      offsiteCmd            `cmd:"" group:"shares" help:"Copies on a host far away, and the way back from them."`
 	Lock         lockCmd               `cmd:"" group:"shares" help:"Protect shares and access rules against deletion."`
 	ShareType    shareTypeCmd          `cmd:"" group:"shares" help:"Named sets of extra specs that control placement and replication."`

@@ -97,6 +97,7 @@ type shareCreate struct {
 	waitFlags
 	clientSpecs
 	nameFlag
+	consistentFlag
 	Name             string   `arg:"" optional:"" help:"Name of the share. It need not be unique."`
 	Size             *gib     `help:"Size, such as 10 (GiB), 500G or 2T; with --snapshot, at least the snapshot's size. Required unless --from is given." placeholder:"GIB"`
 	Type             string   `aliases:"share-type,share_type" help:"Share type. Without this flag, the default type is used." placeholder:"TYPE"`
@@ -140,7 +141,7 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 	if err := c.At.lookUp(ctx, a, req.GetFromShareId()); err != nil {
 		return nil, err
 	}
-	req.At = c.At.Timestamp
+	req.At, req.Consistent = c.At.Timestamp, c.Consistent
 	if req.ExtraSpecs, err = c.mergeSpecs(c.Spec); err != nil {
 		return nil, err
 	}

@@ -51,6 +51,7 @@ var snapshotView = view[*tarnv1.Snapshot]{
 type snapshotCreate struct {
 	waitFlags
 	nameFlag
+	consistentFlag
 	Share       string   `arg:"" help:"Name, id, dataset or path of the share."`
 	Name        string   `arg:"" optional:"" help:"Name of the snapshot."`
 	At          moment   `help:"Not for a group: keep the state at this time instead of the current state: ${times}." placeholder:"TIME"`
@@ -75,7 +76,7 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 		return err
 	}
 	s, err := api.Snapshots.CreateSnapshot(ctx, &tarnv1.CreateSnapshotRequest{
-		Id: c.ID, ShareId: shareID, Name: c.Name, Description: c.Description, Metadata: metadata, At: c.At.Timestamp,
+		Id: c.ID, ShareId: shareID, Name: c.Name, Description: c.Description, Metadata: metadata, At: c.At.Timestamp, Consistent: c.Consistent,
 	})
 	if err != nil {
 		return err

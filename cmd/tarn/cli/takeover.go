@@ -143,7 +143,7 @@ func (c *takeoverCmd) awaitServed(ctx context.Context, a *app) error {
 		served, all := 0, 0
 		for req := (&tarnv1.ListSharesRequest{AllProjects: true}); ; {
 			page, err := a.api.Shares.ListShares(ctx, req)
-			for _, s := range page.GetShares() {
+			for _, s := range slices.DeleteFunc(page.GetShares(), func(s *tarnv1.Share) bool { return s.GetServing().GetBackup() }) {
 				if all++; s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED {
 					served++
 				}

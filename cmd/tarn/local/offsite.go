@@ -69,6 +69,9 @@ func HomePaths(ctx context.Context) (paths map[string]string) {
 			if !c.Divergent {
 				paths[c.Name] = c.Label.GetPath()
 			}
+			if source := c.Source().GetName(); source != "" && !c.Divergent { // the mountpoints of a system would hide this host's own
+				paths[c.Name] = "/" + source
+			}
 		}
 		return err
 	})

@@ -85,6 +85,9 @@ func (b box) mount(ctx context.Context, a *App, views []offsite.View, dir string
 	if i := slices.IndexFunc(views, func(v offsite.View) bool { return v.Encrypted && !v.KeyLoaded }); i >= 0 {
 		return command.Fail(command.ExitRefused, "%s is encrypted, and this host has no key", command.Printable(views[i].ShareName)).Next("zfs load-key -L file:///PATH/OF/KEY %s", views[i].EncryptionRoot)
 	}
+	if views[0].Volume {
+		return command.Fail(command.ExitRefused, "%s is a volume", command.Printable(views[0].ShareName)).Next("tarn file device %s", views[0].Name)
+	}
 	if views[0].Dir = dir; views[0].Label.GetTree().GetContainer() {
 		err = os.MkdirAll(dir, 0o755)
 	} else {

@@ -24,10 +24,11 @@ type replicas []zfs.Dataset
 
 func isShare(d zfs.Dataset) bool     { return d.Local(naming.MarkShare) != "" }
 func isDivergent(d zfs.Dataset) bool { return d.Local(naming.MarkSince) != "" }
+func isBackup(d zfs.Dataset) bool    { return d.Local(naming.MarkSource)+d.Local(naming.MarkInert) != "" }
 
 // dirOf returns the directory at which a dataset is mounted, or would be.
 func dirOf(d zfs.Dataset) string {
-	if isDivergent(d) && !d.Mounted {
+	if (isDivergent(d) || isBackup(d)) && !d.Mounted { // its mountpoint may be that of another, such as /
 		return "/" + d.Name
 	}
 	if d.Mountpoint == "" && d.Mounted {
@@ -39,8 +40,8 @@ func dirOf(d zfs.Dataset) string {
 // fromDatasets takes the states from the datasets of all imported pools. It finds none on a machine without ZFS. It
 // returns the paths of all shares.
 func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths map[string]string) (shares []string, err error) {
-	host, all, err := t.listDatasets(ctx)
-	byDir := placeDatasets(all, copyPaths)
+	host, all, err := listDatasets(ctx)
+	byDir := placeDatasets(slices.DeleteFunc(all, func(d zfs.Dataset) bool { return d.Volume }), copyPaths)
 	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
 		if isShare(byDir[dir][0]) && !isDivergent(byDir[dir][0]) {
 			shares = append(shares, dir)
@@ -68,13 +69,13 @@ func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths m
 	return shares, nil
 }
 
-func (t *Tree) listDatasets(ctx context.Context) (host *zfs.Host, all []zfs.Dataset, err error) {
+func listDatasets(ctx context.Context) (host *zfs.Host, all []zfs.Dataset, err error) {
 	pools, denied := install.ImportedPools(ctx)
 	pools = slices.DeleteFunc(pools, func(name string) bool { return denied != nil || zfs.ValidateComponent(name) != nil })
 	if len(pools) == 0 { // without the tools or the right to run them, .zfs/snapshot is left
 		return nil, nil, nil
 	}
-	if host, err = zfs.New(zfs.Config{Pools: pools, UserProperties: []string{naming.MarkShare, naming.MarkSince}}); err != nil {
+	if host, err = zfs.New(zfs.Config{Pools: pools, UserProperties: []string{naming.MarkShare, naming.MarkSince, naming.MarkSource, naming.MarkInert, zfs.PropRecorded}}); err != nil {
 		return nil, nil, err
 	}
 	for _, pool := range pools {

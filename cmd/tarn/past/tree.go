@@ -186,6 +186,26 @@ func (t *Tree) At(name string, at time.Time) (Moment, error) {
 	return Moment{State: s, Time: at}, nil
 }
 
+// Marked returns the moment of the newest state at or before a time that `tarn mark` has taken.
+func (t *Tree) Marked(at time.Time) (Moment, error) {
+	all := []*fileSystem{t.own}
+	if len(t.own.states) == 0 { // a container
+		all = slices.Collect(maps.Values(t.below))
+	}
+	newest := &State{}
+	for _, f := range all {
+		for _, s := range f.states {
+			if naming.IsMarked(s.Name) && !s.Time.After(at) && !s.Time.Before(newest.Time) {
+				newest = s
+			}
+		}
+	}
+	if newest.Name == "" {
+		return Moment{}, command.Fail(command.ExitNotFound, "%w was taken by `tarn mark` at or before %s", ErrNoState, at.Local().Format(time.RFC3339))
+	}
+	return t.At(newest.Name, at)
+}
+
 // ErrNoState is in the errors which say that a state is missing here. Another host may have it.
 var ErrNoState = errors.New("no state on this machine")
 

@@ -23,6 +23,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// BackupPart says what a replica is to a backup.
+type BackupPart int32
+
+const (
+	// The share is no backup.
+	BackupPart_BACKUP_PART_UNSPECIFIED BackupPart = 0
+	// The dataset that is backed up. It gets snapshots, bookmarks and marks, and needs no lease.
+	BackupPart_BACKUP_PART_SOURCE BackupPart = 1
+	// A copy, or a dataset that a recovery makes of one. It is never mounted.
+	BackupPart_BACKUP_PART_COPY BackupPart = 2
+)
+
+// Enum value maps for BackupPart.
+var (
+	BackupPart_name = map[int32]string{
+		0: "BACKUP_PART_UNSPECIFIED",
+		1: "BACKUP_PART_SOURCE",
+		2: "BACKUP_PART_COPY",
+	}
+	BackupPart_value = map[string]int32{
+		"BACKUP_PART_UNSPECIFIED": 0,
+		"BACKUP_PART_SOURCE":      1,
+		"BACKUP_PART_COPY":        2,
+	}
+)
+
+func (x BackupPart) Enum() *BackupPart {
+	p := new(BackupPart)
+	*p = x
+	return p
+}
+
+func (x BackupPart) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (BackupPart) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_agent_proto_enumTypes[0].Descriptor()
+}
+
+func (BackupPart) Type() protoreflect.EnumType {
+	return &file_tarn_v1_agent_proto_enumTypes[0]
+}
+
+func (x BackupPart) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use BackupPart.Descriptor instead.
+func (BackupPart) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{0}
+}
+
 // Squash selects the client users that the NFS server maps to the anonymous user.
 type Squash int32
 
@@ -60,11 +113,11 @@ func (x Squash) String() string {
 }
 
 func (Squash) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_agent_proto_enumTypes[0].Descriptor()
+	return file_tarn_v1_agent_proto_enumTypes[1].Descriptor()
 }
 
 func (Squash) Type() protoreflect.EnumType {
-	return &file_tarn_v1_agent_proto_enumTypes[0]
+	return &file_tarn_v1_agent_proto_enumTypes[1]
 }
 
 func (x Squash) Number() protoreflect.EnumNumber {
@@ -73,7 +126,7 @@ func (x Squash) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Squash.Descriptor instead.
 func (Squash) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{0}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{1}
 }
 
 type LeaveRequest struct {
@@ -697,7 +750,9 @@ type Assignment struct {
 	// For an off-site replica. Not set while the cluster's record of the share may be outdated.
 	Label *CopyLabel `protobuf:"bytes,410,opt,name=label,proto3" json:"label,omitempty"`
 	// The replica is being filled by a recovery, and has to get and keep every state of its source.
-	Recovering    bool `protobuf:"varint,411,opt,name=recovering,proto3" json:"recovering,omitempty"`
+	Recovering bool `protobuf:"varint,411,opt,name=recovering,proto3" json:"recovering,omitempty"`
+	// Set if the share has the extra spec tarn:backup.
+	Backup        BackupPart `protobuf:"varint,430,opt,name=backup,proto3,enum=tarn.v1.BackupPart" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1096,6 +1151,13 @@ func (x *Assignment) GetRecovering() bool {
 	return false
 }
 
+func (x *Assignment) GetBackup() BackupPart {
+	if x != nil {
+		return x.Backup
+	}
+	return BackupPart_BACKUP_PART_UNSPECIFIED
+}
+
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
 // per revision.
 type RootDirectory struct {
@@ -1246,7 +1308,9 @@ type Peer struct {
 	// Where an off-site host calls this peer, which cannot call it.
 	Address string `protobuf:"bytes,340,opt,name=address,proto3" json:"address,omitempty"`
 	// In the owner's assignment: the peer is an off-site or local copy, which pulls only at its own times.
-	MayRest       bool `protobuf:"varint,400,opt,name=may_rest,json=mayRest,proto3" json:"may_rest,omitempty"`
+	MayRest bool `protobuf:"varint,400,opt,name=may_rest,json=mayRest,proto3" json:"may_rest,omitempty"`
+	// In the owner's assignment: the peer is on an off-site host.
+	Offsite       bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1333,6 +1397,13 @@ func (x *Peer) GetAddress() string {
 func (x *Peer) GetMayRest() bool {
 	if x != nil {
 		return x.MayRest
+	}
+	return false
+}
+
+func (x *Peer) GetOffsite() bool {
+	if x != nil {
+		return x.Offsite
 	}
 	return false
 }
@@ -2497,7 +2568,9 @@ type HistoryQuestion struct {
 	// Retention spares that state for some minutes, because a command that uses it may follow.
 	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
 	// The leader's time, by which misdated snapshots are recognized.
-	Now           *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=now,proto3" json:"now,omitempty"`
+	Now *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=now,proto3" json:"now,omitempty"`
+	// With at: choose only among the states that `tarn mark` has taken.
+	Consistent    bool `protobuf:"varint,430,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2553,12 +2626,23 @@ func (x *HistoryQuestion) GetNow() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *HistoryQuestion) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
+	}
+	return false
+}
+
 type HistoryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Oldest first, with guid, name, taken_at, changed_bytes and maker. The oldest are left out when
 	// there are too many for one answer.
-	States        []*HistoryState `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`
-	Total         int32           `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	States []*HistoryState `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`
+	Total  int32           `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	// The replica's dataset is a volume.
+	Volume bool `protobuf:"varint,430,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The dataset's encryption root, if its key is not loaded.
+	LockedRoot    string `protobuf:"bytes,431,opt,name=locked_root,json=lockedRoot,proto3" json:"locked_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2605,6 +2689,20 @@ func (x *HistoryAnswer) GetTotal() int32 {
 		return x.Total
 	}
 	return 0
+}
+
+func (x *HistoryAnswer) GetVolume() bool {
+	if x != nil {
+		return x.Volume
+	}
+	return false
+}
+
+func (x *HistoryAnswer) GetLockedRoot() string {
+	if x != nil {
+		return x.LockedRoot
+	}
+	return ""
 }
 
 // DivergentQuestion asks for the details of the divergent copy with this GUID.
@@ -2676,7 +2774,10 @@ type ManageQuestion struct {
 	// The dataset is the root of a tree.
 	Tree *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
 	// The policy for ManageFinding.expiring_snapshots.
-	Keep          *KeepPolicy `protobuf:"bytes,350,opt,name=keep,proto3" json:"keep,omitempty"`
+	Keep *KeepPolicy `protobuf:"bytes,350,opt,name=keep,proto3" json:"keep,omitempty"`
+	// The share is a backup. offsite means that it is to get a copy on an off-site host.
+	Backup        bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
+	Offsite       bool `protobuf:"varint,431,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2786,6 +2887,20 @@ func (x *ManageQuestion) GetKeep() *KeepPolicy {
 		return x.Keep
 	}
 	return nil
+}
+
+func (x *ManageQuestion) GetBackup() bool {
+	if x != nil {
+		return x.Backup
+	}
+	return false
+}
+
+func (x *ManageQuestion) GetOffsite() bool {
+	if x != nil {
+		return x.Offsite
+	}
+	return false
 }
 
 // BaseQuestion asks from which incremental base this replica could update a copy that has the given
@@ -4497,7 +4612,10 @@ func (x *Place) GetPath() string {
 type CopiesQuestion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for all pools.
-	Pool          string `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Pool string `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	// The time for StoredCopy.at_time.
+	At            *timestamppb.Timestamp `protobuf:"bytes,430,opt,name=at,proto3" json:"at,omitempty"`
+	Consistent    bool                   `protobuf:"varint,431,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4537,6 +4655,20 @@ func (x *CopiesQuestion) GetPool() string {
 		return x.Pool
 	}
 	return ""
+}
+
+func (x *CopiesQuestion) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *CopiesQuestion) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
+	}
+	return false
 }
 
 type CopiesAnswer struct {
@@ -4619,7 +4751,12 @@ type StoredCopy struct {
 	LeftAt *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=left_at,json=leftAt,proto3" json:"left_at,omitempty"`
 	Former bool                   `protobuf:"varint,16,opt,name=former,proto3" json:"former,omitempty"`
 	// A retention policy that has all rules which the host follows, with those that it holds.
-	Keep          string `protobuf:"bytes,17,opt,name=keep,proto3" json:"keep,omitempty"`
+	Keep string `protobuf:"bytes,17,opt,name=keep,proto3" json:"keep,omitempty"`
+	// Its state at the time of the question, if it has one.
+	AtTime *RecoveryGoal `protobuf:"bytes,430,opt,name=at_time,json=atTime,proto3" json:"at_time,omitempty"`
+	// Set for the copy of a backup. group_id is from its marks.
+	Recorded      *RecordedDataset `protobuf:"bytes,431,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	GroupId       string           `protobuf:"bytes,432,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4773,6 +4910,27 @@ func (x *StoredCopy) GetKeep() string {
 	return ""
 }
 
+func (x *StoredCopy) GetAtTime() *RecoveryGoal {
+	if x != nil {
+		return x.AtTime
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetRecorded() *RecordedDataset {
+	if x != nil {
+		return x.Recorded
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
+}
+
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
@@ -4812,7 +4970,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xc9\x0f\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xf7\x0f\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -4875,7 +5033,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x05label\x18\x9a\x03 \x01(\v2\x12.tarn.v1.CopyLabelR\x05label\x12\x1f\n" +
 	"\n" +
 	"recovering\x18\x9b\x03 \x01(\bR\n" +
-	"recovering\"c\n" +
+	"recovering\x12,\n" +
+	"\x06backup\x18\xae\x03 \x01(\x0e2\x13.tarn.v1.BackupPartR\x06backup\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -4885,7 +5044,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xad\x02\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xc8\x02\n" +
 	"\x04Peer\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
@@ -4895,7 +5054,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\rhistory_since\x18\x85\x02 \x01(\v2\x1a.google.protobuf.TimestampR\fhistorySince\x12\x1c\n" +
 	"\thead_guid\x18\x86\x02 \x01(\x06R\bheadGuid\x12\x19\n" +
 	"\aaddress\x18\xd4\x02 \x01(\tR\aaddress\x12\x1a\n" +
-	"\bmay_rest\x18\x90\x03 \x01(\bR\amayRest\"\x82\x01\n" +
+	"\bmay_rest\x18\x90\x03 \x01(\bR\amayRest\x12\x19\n" +
+	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\"\x82\x01\n" +
 	"\vCloneSource\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +
@@ -4994,17 +5154,23 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12'\n" +
 	"\x04keep\x18\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12\x15\n" +
 	"\x05tried\x18\xde\x02 \x01(\bR\x05tried\x12-\n" +
-	"\x12member_replica_ids\x18\xdf\x02 \x03(\tR\x10memberReplicaIds\"\x8b\x01\n" +
+	"\x12member_replica_ids\x18\xdf\x02 \x03(\tR\x10memberReplicaIds\"\xac\x01\n" +
 	"\x0fHistoryQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12-\n" +
-	"\x03now\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\"T\n" +
+	"\x03now\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\x12\x1f\n" +
+	"\n" +
+	"consistent\x18\xae\x03 \x01(\bR\n" +
+	"consistent\"\x8f\x01\n" +
 	"\rHistoryAnswer\x12-\n" +
 	"\x06states\x18\x01 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x05R\x05total\"'\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\x12\x17\n" +
+	"\x06volume\x18\xae\x03 \x01(\bR\x06volume\x12 \n" +
+	"\vlocked_root\x18\xaf\x03 \x01(\tR\n" +
+	"lockedRoot\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xd7\x02\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\x8b\x03\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
@@ -5016,7 +5182,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12\x17\n" +
 	"\x06create\x18\xc2\x02 \x01(\bR\x06create\x12\"\n" +
 	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12(\n" +
-	"\x04keep\x18\xde\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\"A\n" +
+	"\x04keep\x18\xde\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12\x17\n" +
+	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12\x19\n" +
+	"\aoffsite\x18\xaf\x03 \x01(\bR\aoffsite\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -5174,12 +5342,16 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\aclients\x18\x02 \x03(\tR\aclients\"5\n" +
 	"\x05Place\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path\"$\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"r\n" +
 	"\x0eCopiesQuestion\x12\x12\n" +
-	"\x04pool\x18\x01 \x01(\tR\x04pool\"^\n" +
+	"\x04pool\x18\x01 \x01(\tR\x04pool\x12+\n" +
+	"\x02at\x18\xae\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1f\n" +
+	"\n" +
+	"consistent\x18\xaf\x03 \x01(\bR\n" +
+	"consistent\"^\n" +
 	"\fCopiesAnswer\x12+\n" +
 	"\x06copies\x18\x01 \x03(\v2\x13.tarn.v1.StoredCopyR\x06copies\x12!\n" +
-	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xbd\x04\n" +
+	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xc1\x05\n" +
 	"\n" +
 	"StoredCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
@@ -5201,7 +5373,15 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06moment\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x123\n" +
 	"\aleft_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\x06leftAt\x12\x16\n" +
 	"\x06former\x18\x10 \x01(\bR\x06former\x12\x12\n" +
-	"\x04keep\x18\x11 \x01(\tR\x04keep*R\n" +
+	"\x04keep\x18\x11 \x01(\tR\x04keep\x12/\n" +
+	"\aat_time\x18\xae\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x06atTime\x125\n" +
+	"\brecorded\x18\xaf\x03 \x01(\v2\x18.tarn.v1.RecordedDatasetR\brecorded\x12\x1a\n" +
+	"\bgroup_id\x18\xb0\x03 \x01(\tR\agroupId*W\n" +
+	"\n" +
+	"BackupPart\x12\x1b\n" +
+	"\x17BACKUP_PART_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12BACKUP_PART_SOURCE\x10\x01\x12\x14\n" +
+	"\x10BACKUP_PART_COPY\x10\x02*R\n" +
 	"\x06Squash\x12\x16\n" +
 	"\x12SQUASH_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
@@ -5228,212 +5408,218 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_agent_proto_rawDescData
 }
 
-var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_tarn_v1_agent_proto_goTypes = []any{
-	(Squash)(0),                   // 0: tarn.v1.Squash
-	(*LeaveRequest)(nil),          // 1: tarn.v1.LeaveRequest
-	(*LeaveResponse)(nil),         // 2: tarn.v1.LeaveResponse
-	(*EndingShare)(nil),           // 3: tarn.v1.EndingShare
-	(*RegisterRequest)(nil),       // 4: tarn.v1.RegisterRequest
-	(*RegisterResponse)(nil),      // 5: tarn.v1.RegisterResponse
-	(*Revocations)(nil),           // 6: tarn.v1.Revocations
-	(*AssignmentsRequest)(nil),    // 7: tarn.v1.AssignmentsRequest
-	(*AssignmentsResponse)(nil),   // 8: tarn.v1.AssignmentsResponse
-	(*Assignment)(nil),            // 9: tarn.v1.Assignment
-	(*RootDirectory)(nil),         // 10: tarn.v1.RootDirectory
-	(*Source)(nil),                // 11: tarn.v1.Source
-	(*Peer)(nil),                  // 12: tarn.v1.Peer
-	(*CloneSource)(nil),           // 13: tarn.v1.CloneSource
-	(*WantedSnapshot)(nil),        // 14: tarn.v1.WantedSnapshot
-	(*Exports)(nil),               // 15: tarn.v1.Exports
-	(*ExportRule)(nil),            // 16: tarn.v1.ExportRule
-	(*ReplicationOptions)(nil),    // 17: tarn.v1.ReplicationOptions
-	(*ReportRequest)(nil),         // 18: tarn.v1.ReportRequest
-	(*ReportResponse)(nil),        // 19: tarn.v1.ReportResponse
-	(*Inquiry)(nil),               // 20: tarn.v1.Inquiry
-	(*InquiryAnswer)(nil),         // 21: tarn.v1.InquiryAnswer
-	(*RetentionQuestion)(nil),     // 22: tarn.v1.RetentionQuestion
-	(*HistoryQuestion)(nil),       // 23: tarn.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),         // 24: tarn.v1.HistoryAnswer
-	(*DivergentQuestion)(nil),     // 25: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 26: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 27: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 28: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 29: tarn.v1.PoolReport
-	(*SpaceShortage)(nil),         // 30: tarn.v1.SpaceShortage
-	(*ReplicaReport)(nil),         // 31: tarn.v1.ReplicaReport
-	(*MirrorReport)(nil),          // 32: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 33: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 34: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 35: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 36: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 37: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 38: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 39: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 40: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 41: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 42: tarn.v1.Endpoint
-	(*Connections)(nil),           // 43: tarn.v1.Connections
-	(*Place)(nil),                 // 44: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 45: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 46: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 47: tarn.v1.StoredCopy
-	(*Host)(nil),                  // 48: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 49: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 50: tarn.v1.PurgeOrder
-	(Role)(0),                     // 51: tarn.v1.Role
-	(*LineageEntry)(nil),          // 52: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 53: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 54: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 55: tarn.v1.Mirror
-	(*Tree)(nil),                  // 56: tarn.v1.Tree
-	(*Offsite)(nil),               // 57: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 58: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 59: tarn.v1.CopyLabel
-	(AccessLevel)(0),              // 60: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 61: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 62: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 63: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 64: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 65: tarn.v1.HeldOrder
-	(*GossipOrders)(nil),          // 66: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 67: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 68: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 69: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 70: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 71: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 72: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 73: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 74: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 75: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 76: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 77: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 78: tarn.v1.RecoveryGoal
+	(BackupPart)(0),               // 0: tarn.v1.BackupPart
+	(Squash)(0),                   // 1: tarn.v1.Squash
+	(*LeaveRequest)(nil),          // 2: tarn.v1.LeaveRequest
+	(*LeaveResponse)(nil),         // 3: tarn.v1.LeaveResponse
+	(*EndingShare)(nil),           // 4: tarn.v1.EndingShare
+	(*RegisterRequest)(nil),       // 5: tarn.v1.RegisterRequest
+	(*RegisterResponse)(nil),      // 6: tarn.v1.RegisterResponse
+	(*Revocations)(nil),           // 7: tarn.v1.Revocations
+	(*AssignmentsRequest)(nil),    // 8: tarn.v1.AssignmentsRequest
+	(*AssignmentsResponse)(nil),   // 9: tarn.v1.AssignmentsResponse
+	(*Assignment)(nil),            // 10: tarn.v1.Assignment
+	(*RootDirectory)(nil),         // 11: tarn.v1.RootDirectory
+	(*Source)(nil),                // 12: tarn.v1.Source
+	(*Peer)(nil),                  // 13: tarn.v1.Peer
+	(*CloneSource)(nil),           // 14: tarn.v1.CloneSource
+	(*WantedSnapshot)(nil),        // 15: tarn.v1.WantedSnapshot
+	(*Exports)(nil),               // 16: tarn.v1.Exports
+	(*ExportRule)(nil),            // 17: tarn.v1.ExportRule
+	(*ReplicationOptions)(nil),    // 18: tarn.v1.ReplicationOptions
+	(*ReportRequest)(nil),         // 19: tarn.v1.ReportRequest
+	(*ReportResponse)(nil),        // 20: tarn.v1.ReportResponse
+	(*Inquiry)(nil),               // 21: tarn.v1.Inquiry
+	(*InquiryAnswer)(nil),         // 22: tarn.v1.InquiryAnswer
+	(*RetentionQuestion)(nil),     // 23: tarn.v1.RetentionQuestion
+	(*HistoryQuestion)(nil),       // 24: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 25: tarn.v1.HistoryAnswer
+	(*DivergentQuestion)(nil),     // 26: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 27: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 28: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 29: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 30: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 31: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 32: tarn.v1.ReplicaReport
+	(*MirrorReport)(nil),          // 33: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 34: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 35: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 36: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 37: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 38: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 39: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 40: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 41: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 42: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 43: tarn.v1.Endpoint
+	(*Connections)(nil),           // 44: tarn.v1.Connections
+	(*Place)(nil),                 // 45: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 46: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 47: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 48: tarn.v1.StoredCopy
+	(*Host)(nil),                  // 49: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 50: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 51: tarn.v1.PurgeOrder
+	(Role)(0),                     // 52: tarn.v1.Role
+	(*LineageEntry)(nil),          // 53: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 54: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 55: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 56: tarn.v1.Mirror
+	(*Tree)(nil),                  // 57: tarn.v1.Tree
+	(*Offsite)(nil),               // 58: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 59: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 60: tarn.v1.CopyLabel
+	(AccessLevel)(0),              // 61: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 62: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 63: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 64: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 65: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 66: tarn.v1.HeldOrder
+	(*GossipOrders)(nil),          // 67: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 68: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 69: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 70: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 71: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 72: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 73: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 74: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 75: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 76: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 77: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 78: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 79: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 80: tarn.v1.RecordedDataset
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	3,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	48,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	48,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
-	6,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	49,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
-	9,   // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	50,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	51,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
-	11,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
-	12,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
-	14,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
-	14,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
-	15,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	49,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	49,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
-	17,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	52,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
-	13,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	53,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	54,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
-	10,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	55,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	56,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	57,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	58,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	59,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
-	54,  // 26: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	58,  // 27: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	11,  // 28: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	16,  // 29: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	0,   // 30: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	42,  // 31: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	42,  // 32: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	60,  // 33: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	31,  // 34: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	29,  // 35: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	61,  // 36: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 37: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	62,  // 38: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	63,  // 39: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	28,  // 40: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	64,  // 41: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	58,  // 42: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	58,  // 43: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	43,  // 44: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	65,  // 45: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	20,  // 46: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	66,  // 47: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	6,   // 48: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	43,  // 49: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	58,  // 50: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	22,  // 51: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	25,  // 52: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	26,  // 53: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	27,  // 54: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	23,  // 55: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	45,  // 56: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	67,  // 57: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	68,  // 58: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	69,  // 59: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	70,  // 60: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	24,  // 61: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	46,  // 62: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	54,  // 63: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	58,  // 64: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	58,  // 65: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	71,  // 66: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	56,  // 67: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	54,  // 68: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	30,  // 69: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	51,  // 70: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	58,  // 71: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	49,  // 72: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	72,  // 73: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	36,  // 74: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	73,  // 75: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	37,  // 76: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	74,  // 77: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	38,  // 78: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	38,  // 79: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	62,  // 80: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	75,  // 81: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	35,  // 82: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	76,  // 83: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	34,  // 84: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	32,  // 85: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	44,  // 86: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	77,  // 87: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	33,  // 88: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	49,  // 89: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	58,  // 90: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	58,  // 91: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	58,  // 92: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	58,  // 93: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	58,  // 94: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	40,  // 95: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	40,  // 96: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	40,  // 97: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	49,  // 98: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	49,  // 99: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	49,  // 100: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	47,  // 101: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	59,  // 102: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	58,  // 103: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	78,  // 104: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	58,  // 105: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	58,  // 106: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	4,   // 107: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	7,   // 108: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	18,  // 109: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	39,  // 110: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	1,   // 111: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	5,   // 112: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	8,   // 113: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	19,  // 114: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	41,  // 115: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	2,   // 116: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	112, // [112:117] is the sub-list for method output_type
-	107, // [107:112] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
+	49,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	49,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	7,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
+	50,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	10,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
+	51,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	52,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	12,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
+	13,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
+	15,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
+	15,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
+	16,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
+	50,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	50,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	18,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
+	53,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	14,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
+	54,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	55,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	11,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
+	56,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	57,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	58,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	59,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	60,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
+	55,  // 27: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	59,  // 28: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	12,  // 29: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	17,  // 30: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	1,   // 31: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	43,  // 32: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	43,  // 33: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	61,  // 34: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	32,  // 35: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	30,  // 36: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	62,  // 37: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	22,  // 38: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	63,  // 39: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	64,  // 40: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	29,  // 41: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	65,  // 42: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	59,  // 43: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	59,  // 44: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	44,  // 45: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	66,  // 46: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	21,  // 47: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	67,  // 48: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	7,   // 49: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	44,  // 50: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	59,  // 51: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	23,  // 52: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	26,  // 53: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	27,  // 54: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	28,  // 55: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	24,  // 56: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	46,  // 57: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	68,  // 58: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	69,  // 59: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	70,  // 60: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	71,  // 61: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	25,  // 62: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	47,  // 63: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	55,  // 64: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	59,  // 65: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	59,  // 66: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	72,  // 67: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	57,  // 68: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	55,  // 69: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	31,  // 70: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	52,  // 71: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	59,  // 72: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 73: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	73,  // 74: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	37,  // 75: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	74,  // 76: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	38,  // 77: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	75,  // 78: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	39,  // 79: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	39,  // 80: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	63,  // 81: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	76,  // 82: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	36,  // 83: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	77,  // 84: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	35,  // 85: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	33,  // 86: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	45,  // 87: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	78,  // 88: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	34,  // 89: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	50,  // 90: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	59,  // 91: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	59,  // 92: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	59,  // 93: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	59,  // 94: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	59,  // 95: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	41,  // 96: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	41,  // 97: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	41,  // 98: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	50,  // 99: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	50,  // 100: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	50,  // 101: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	59,  // 102: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	48,  // 103: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	60,  // 104: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	59,  // 105: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	79,  // 106: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	59,  // 107: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	59,  // 108: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	79,  // 109: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	80,  // 110: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	5,   // 111: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 112: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	19,  // 113: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	40,  // 114: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 115: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 116: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 117: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	20,  // 118: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	42,  // 119: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 120: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	116, // [116:121] is the sub-list for method output_type
+	111, // [111:116] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -5466,7 +5652,7 @@ func file_tarn_v1_agent_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -211,6 +211,10 @@ const (
 	LeftReason_LEFT_REASON_UNLABELLED LeftReason = 4
 	// The cluster lists a copy of a lost share or member, and the host has no complete one.
 	LeftReason_LEFT_REASON_NO_COPY LeftReason = 5
+	// It is of a backup, which comes back only by its name.
+	LeftReason_LEFT_REASON_BACKUP LeftReason = 6
+	// It is of a member that has no state of the requested time.
+	LeftReason_LEFT_REASON_NO_STATE LeftReason = 7
 )
 
 // Enum value maps for LeftReason.
@@ -222,6 +226,8 @@ var (
 		3: "LEFT_REASON_OLDER",
 		4: "LEFT_REASON_UNLABELLED",
 		5: "LEFT_REASON_NO_COPY",
+		6: "LEFT_REASON_BACKUP",
+		7: "LEFT_REASON_NO_STATE",
 	}
 	LeftReason_value = map[string]int32{
 		"LEFT_REASON_UNSPECIFIED": 0,
@@ -230,6 +236,8 @@ var (
 		"LEFT_REASON_OLDER":       3,
 		"LEFT_REASON_UNLABELLED":  4,
 		"LEFT_REASON_NO_COPY":     5,
+		"LEFT_REASON_BACKUP":      6,
+		"LEFT_REASON_NO_STATE":    7,
 	}
 )
 
@@ -811,8 +819,10 @@ type CreateShareRequest struct {
 	// With at: clone the newest state of the share with this id at or before that time, on a pool that
 	// has the state. availability_zone and only_host choose among the source's replicas. Size and type
 	// default to the source's. Share.origin identifies the state.
-	FromShareId   string                 `protobuf:"bytes,260,opt,name=from_share_id,json=fromShareId,proto3" json:"from_share_id,omitempty"`
-	At            *timestamppb.Timestamp `protobuf:"bytes,261,opt,name=at,proto3" json:"at,omitempty"`
+	FromShareId string                 `protobuf:"bytes,260,opt,name=from_share_id,json=fromShareId,proto3" json:"from_share_id,omitempty"`
+	At          *timestamppb.Timestamp `protobuf:"bytes,261,opt,name=at,proto3" json:"at,omitempty"`
+	// With at: choose only among the states that `tarn mark` has taken.
+	Consistent    bool `protobuf:"varint,430,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -950,6 +960,13 @@ func (x *CreateShareRequest) GetAt() *timestamppb.Timestamp {
 		return x.At
 	}
 	return nil
+}
+
+func (x *CreateShareRequest) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
+	}
+	return false
 }
 
 type ManageShareRequest struct {
@@ -1142,7 +1159,9 @@ type ManageSharePreviewRequest struct {
 	// As ReplicateDatasetRequest.own_paths.
 	OwnPaths bool `protobuf:"varint,322,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
 	// The retention policy of the copy, if it differs from the share's.
-	KeepCopy      string `protobuf:"bytes,350,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
+	KeepCopy string `protobuf:"bytes,350,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
+	// For a backup: its copy is to be on an off-site host.
+	Offsite       bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1231,6 +1250,13 @@ func (x *ManageSharePreviewRequest) GetKeepCopy() string {
 		return x.KeepCopy
 	}
 	return ""
+}
+
+func (x *ManageSharePreviewRequest) GetOffsite() bool {
+	if x != nil {
+		return x.Offsite
+	}
+	return false
 }
 
 type ManageReplicaPreviewRequest struct {
@@ -1416,7 +1442,9 @@ type ReplicateDatasetRequest struct {
 	// With recursive: patterns for the full names of datasets to leave out, such as tank/home/*/cache.
 	Exclude []string `protobuf:"bytes,16,rep,name=exclude,proto3" json:"exclude,omitempty"`
 	// See CreateReplicaRequest.prune_earlier. A plan sets it in the request that it returns, if it has the number.
-	PruneEarlier  bool `protobuf:"varint,350,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
+	PruneEarlier bool `protobuf:"varint,350,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
+	// Make a backup: a share that never moves, and whose datasets stay as they are.
+	Backup        bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1566,6 +1594,13 @@ func (x *ReplicateDatasetRequest) GetExclude() []string {
 func (x *ReplicateDatasetRequest) GetPruneEarlier() bool {
 	if x != nil {
 		return x.PruneEarlier
+	}
+	return false
+}
+
+func (x *ReplicateDatasetRequest) GetBackup() bool {
+	if x != nil {
+		return x.Backup
 	}
 	return false
 }
@@ -2832,7 +2867,9 @@ type RevertShareRequest struct {
 	// the returned share's lineage identifies that state.
 	At *timestamppb.Timestamp `protobuf:"bytes,260,opt,name=at,proto3" json:"at,omitempty"`
 	// With at, when not 0: ABORTED unless the state has this GUID.
-	ExpectedGuid  uint64 `protobuf:"fixed64,261,opt,name=expected_guid,json=expectedGuid,proto3" json:"expected_guid,omitempty"`
+	ExpectedGuid uint64 `protobuf:"fixed64,261,opt,name=expected_guid,json=expectedGuid,proto3" json:"expected_guid,omitempty"`
+	// With at: choose only among the states that `tarn mark` has taken.
+	Consistent    bool `protobuf:"varint,430,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2893,6 +2930,13 @@ func (x *RevertShareRequest) GetExpectedGuid() uint64 {
 		return x.ExpectedGuid
 	}
 	return 0
+}
+
+func (x *RevertShareRequest) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
+	}
+	return false
 }
 
 type ResizeShareRequest struct {
@@ -3535,7 +3579,11 @@ type RecoverSharesRequest struct {
 	// Each member of a group goes on from its newest state, instead of from the newest moment that all have.
 	Newest bool `protobuf:"varint,6,opt,name=newest,proto3" json:"newest,omitempty"`
 	// Return the plan, and change nothing.
-	DryRun        bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// With one name: make a new share that ends with the newest state at or before this time.
+	At *timestamppb.Timestamp `protobuf:"bytes,430,opt,name=at,proto3" json:"at,omitempty"`
+	// With at: choose only among the states that `tarn mark` has taken.
+	Consistent    bool `protobuf:"varint,431,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3615,6 +3663,20 @@ func (x *RecoverSharesRequest) GetNewest() bool {
 func (x *RecoverSharesRequest) GetDryRun() bool {
 	if x != nil {
 		return x.DryRun
+	}
+	return false
+}
+
+func (x *RecoverSharesRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *RecoverSharesRequest) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
 	}
 	return false
 }
@@ -3702,8 +3764,13 @@ type RecoveredShare struct {
 	// The replicas that are given up, as HOST#POOL.
 	GivenUp []string `protobuf:"bytes,12,rep,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
 	// Why it cannot come back now, with the remedy. If a host has yet to report, waits is set.
-	Obstacle      string `protobuf:"bytes,13,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
-	Waits         bool   `protobuf:"varint,14,opt,name=waits,proto3" json:"waits,omitempty"`
+	Obstacle string `protobuf:"bytes,13,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	Waits    bool   `protobuf:"varint,14,opt,name=waits,proto3" json:"waits,omitempty"`
+	// For a backup: the sources of the datasets that come back, by their new names. The share ends when they have arrived,
+	// and leaves them read-only and without mountpoints.
+	Recorded map[string]*RecordedDataset `protobuf:"bytes,430,rep,name=recorded,proto3" json:"recorded,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// With a requested time: that of the oldest among the states at which the datasets end.
+	Earliest      *timestamppb.Timestamp `protobuf:"bytes,431,opt,name=earliest,proto3" json:"earliest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3834,6 +3901,20 @@ func (x *RecoveredShare) GetWaits() bool {
 		return x.Waits
 	}
 	return false
+}
+
+func (x *RecoveredShare) GetRecorded() map[string]*RecordedDataset {
+	if x != nil {
+		return x.Recorded
+	}
+	return nil
+}
+
+func (x *RecoveredShare) GetEarliest() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Earliest
+	}
+	return nil
 }
 
 // LeftCopy is a copy that a recovery leaves behind.
@@ -4720,7 +4801,9 @@ type CreateSnapshotRequest struct {
 	Metadata    map[string]string      `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Make the snapshot from the newest state at or before this time instead of the current data. Every
 	// replica must have that state. Snapshot.taken_at identifies it.
-	At            *timestamppb.Timestamp `protobuf:"bytes,260,opt,name=at,proto3" json:"at,omitempty"`
+	At *timestamppb.Timestamp `protobuf:"bytes,260,opt,name=at,proto3" json:"at,omitempty"`
+	// With at: choose only among the states that `tarn mark` has taken.
+	Consistent    bool `protobuf:"varint,430,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4795,6 +4878,13 @@ func (x *CreateSnapshotRequest) GetAt() *timestamppb.Timestamp {
 		return x.At
 	}
 	return nil
+}
+
+func (x *CreateSnapshotRequest) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
+	}
+	return false
 }
 
 type ManageSnapshotRequest struct {
@@ -6708,7 +6798,9 @@ type GetShareHistoryRequest struct {
 	// Set: only the newest state at or before this time. FAILED_PRECONDITION if there is none.
 	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
 	// How long to wait for the hosts: 1 s to 5 minutes, 0 for 8 s.
-	MaxWait       *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	MaxWait *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	// With at: choose only among the states that `tarn mark` has taken.
+	Consistent    bool `protobuf:"varint,430,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6762,6 +6854,13 @@ func (x *GetShareHistoryRequest) GetMaxWait() *durationpb.Duration {
 		return x.MaxWait
 	}
 	return nil
+}
+
+func (x *GetShareHistoryRequest) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
+	}
+	return false
 }
 
 type ShareHistory struct {
@@ -7422,7 +7521,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x14ProjectAccessRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
-	"project_id\x18\x02 \x01(\tR\tprojectId\"\xc7\x05\n" +
+	"project_id\x18\x02 \x01(\tR\tprojectId\"\xe8\x05\n" +
 	"\x12CreateShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -7443,7 +7542,10 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"extraSpecs\x12$\n" +
 	"\rshare_network\x18\xfa\x01 \x01(\tR\fshareNetwork\x12#\n" +
 	"\rfrom_share_id\x18\x84\x02 \x01(\tR\vfromShareId\x12+\n" +
-	"\x02at\x18\x85\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x1a;\n" +
+	"\x02at\x18\x85\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1f\n" +
+	"\n" +
+	"consistent\x18\xae\x03 \x01(\bR\n" +
+	"consistent\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -7477,7 +7579,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc6\x03\n" +
 	"\x19ManageSharePreviewRequest\x121\n" +
 	"\x05share\x18\x01 \x01(\v2\x1b.tarn.v1.ManageShareRequestR\x05share\x124\n" +
 	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1c\n" +
@@ -7488,7 +7590,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\n" +
 	"named_copy\x18\xc1\x02 \x01(\tR\tnamedCopy\x12\x1c\n" +
 	"\town_paths\x18\xc2\x02 \x01(\bR\bownPaths\x12\x1c\n" +
-	"\tkeep_copy\x18\xde\x02 \x01(\tR\bkeepCopy\x1a<\n" +
+	"\tkeep_copy\x18\xde\x02 \x01(\tR\bkeepCopy\x12\x19\n" +
+	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\x1a<\n" +
 	"\x0eTypeSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x01\n" +
@@ -7502,7 +7605,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xf4\x03\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\x8d\x04\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -7523,7 +7626,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\town_paths\x18\x0e \x01(\bR\bownPaths\x12\x1c\n" +
 	"\trecursive\x18\x0f \x01(\bR\trecursive\x12\x18\n" +
 	"\aexclude\x18\x10 \x03(\tR\aexclude\x12$\n" +
-	"\rprune_earlier\x18\xde\x02 \x01(\bR\fpruneEarlier\"\x8c\x02\n" +
+	"\rprune_earlier\x18\xde\x02 \x01(\bR\fpruneEarlier\x12\x17\n" +
+	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\"\x8c\x02\n" +
 	"\x18ReplicateDatasetResponse\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
@@ -7644,13 +7748,16 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\"D\n" +
 	"\x16SoftDeleteShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\x98\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xb9\x01\n" +
 	"\x12RevertShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsnapshot_id\x18\x02 \x01(\tR\n" +
 	"snapshotId\x12+\n" +
 	"\x02at\x18\x84\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12$\n" +
-	"\rexpected_guid\x18\x85\x02 \x01(\x06R\fexpectedGuid\"F\n" +
+	"\rexpected_guid\x18\x85\x02 \x01(\x06R\fexpectedGuid\x12\x1f\n" +
+	"\n" +
+	"consistent\x18\xae\x03 \x01(\bR\n" +
+	"consistent\"F\n" +
 	"\x12ResizeShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\fnew_size_gib\x18\x02 \x01(\x03R\n" +
@@ -7699,7 +7806,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x15RecoverReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xbf\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x8d\x02\n" +
 	"\x14RecoverSharesRequest\x12\x1b\n" +
 	"\tfrom_host\x18\x01 \x01(\tR\bfromHost\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x17\n" +
@@ -7707,11 +7814,15 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x06beside\x18\x04 \x01(\bR\x06beside\x12\x12\n" +
 	"\x04into\x18\x05 \x01(\tR\x04into\x12\x16\n" +
 	"\x06newest\x18\x06 \x01(\bR\x06newest\x12\x17\n" +
-	"\adry_run\x18\a \x01(\bR\x06dryRun\"\x85\x01\n" +
+	"\adry_run\x18\a \x01(\bR\x06dryRun\x12+\n" +
+	"\x02at\x18\xae\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1f\n" +
+	"\n" +
+	"consistent\x18\xaf\x03 \x01(\bR\n" +
+	"consistent\"\x85\x01\n" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
-	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xa7\x03\n" +
+	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xfb\x04\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -7728,7 +7839,12 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\rnewer_members\x18\v \x03(\tR\fnewerMembers\x12\x19\n" +
 	"\bgiven_up\x18\f \x03(\tR\agivenUp\x12\x1a\n" +
 	"\bobstacle\x18\r \x01(\tR\bobstacle\x12\x14\n" +
-	"\x05waits\x18\x0e \x01(\bR\x05waits\"\x9e\x01\n" +
+	"\x05waits\x18\x0e \x01(\bR\x05waits\x12B\n" +
+	"\brecorded\x18\xae\x03 \x03(\v2%.tarn.v1.RecoveredShare.RecordedEntryR\brecorded\x127\n" +
+	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x1aU\n" +
+	"\rRecordedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\x9e\x01\n" +
 	"\bLeftCopy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
@@ -7792,14 +7908,17 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\"D\n" +
 	"\x16UnmanageReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xac\x02\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcd\x02\n" +
 	"\x15CreateSnapshotRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x04 \x01(\tR\vdescription\x12H\n" +
 	"\bmetadata\x18\x05 \x03(\v2,.tarn.v1.CreateSnapshotRequest.MetadataEntryR\bmetadata\x12+\n" +
-	"\x02at\x18\x84\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x1a;\n" +
+	"\x02at\x18\x84\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1f\n" +
+	"\n" +
+	"consistent\x18\xae\x03 \x01(\bR\n" +
+	"consistent\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xac\x02\n" +
@@ -7968,11 +8087,14 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\rreplica_state\x18\x04 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x123\n" +
 	"\apreview\x18\x05 \x01(\v2\x19.tarn.v1.RetentionPreviewR\apreview\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12\x13\n" +
-	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\"\x8a\x01\n" +
+	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\"\xab\x01\n" +
 	"\x16GetShareHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x124\n" +
-	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\xc2\x01\n" +
+	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1f\n" +
+	"\n" +
+	"consistent\x18\xae\x03 \x01(\bR\n" +
+	"consistent\"\xc2\x01\n" +
 	"\fShareHistory\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12-\n" +
 	"\x06states\x18\x02 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x122\n" +
@@ -8033,7 +8155,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x12RECOVERY_KIND_LOST\x10\x01\x12\x17\n" +
 	"\x13RECOVERY_KIND_FOUND\x10\x02\x12\x15\n" +
 	"\x11RECOVERY_KIND_NEW\x10\x03\x12\x17\n" +
-	"\x13RECOVERY_KIND_BEGUN\x10\x04*\xa8\x01\n" +
+	"\x13RECOVERY_KIND_BEGUN\x10\x04*\xda\x01\n" +
 	"\n" +
 	"LeftReason\x12\x1b\n" +
 	"\x17LEFT_REASON_UNSPECIFIED\x10\x00\x12\x19\n" +
@@ -8041,7 +8163,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x12LEFT_REASON_FORMER\x10\x02\x12\x15\n" +
 	"\x11LEFT_REASON_OLDER\x10\x03\x12\x1a\n" +
 	"\x16LEFT_REASON_UNLABELLED\x10\x04\x12\x17\n" +
-	"\x13LEFT_REASON_NO_COPY\x10\x052\xcc\x06\n" +
+	"\x13LEFT_REASON_NO_COPY\x10\x05\x12\x16\n" +
+	"\x12LEFT_REASON_BACKUP\x10\x06\x12\x18\n" +
+	"\x14LEFT_REASON_NO_STATE\x10\a2\xcc\x06\n" +
 	"\x10ShareTypeService\x12F\n" +
 	"\x0fCreateShareType\x12\x1f.tarn.v1.CreateShareTypeRequest\x1a\x12.tarn.v1.ShareType\x127\n" +
 	"\fGetShareType\x12\x13.tarn.v1.GetRequest\x1a\x12.tarn.v1.ShareType\x12Q\n" +
@@ -8161,7 +8285,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
@@ -8274,340 +8398,346 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	nil,                                   // 108: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
 	nil,                                   // 109: tarn.v1.SetMetadataRequest.MetadataEntry
 	nil,                                   // 110: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 111: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 112: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 113: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 114: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 115: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 116: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 117: tarn.v1.Tree
-	(*WantedCopy)(nil),                    // 118: tarn.v1.WantedCopy
-	(*durationpb.Duration)(nil),           // 119: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 120: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 121: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 122: tarn.v1.Share
-	(*AccessRule)(nil),                    // 123: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 124: tarn.v1.Replica
-	(Status)(0),                           // 125: tarn.v1.Status
-	(*FieldViolation)(nil),                // 126: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 127: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 128: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 129: tarn.v1.Offsite
-	(*Consent)(nil),                       // 130: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 131: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 132: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 133: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 134: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 135: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 136: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 137: tarn.v1.LockAction
-	(*Lock)(nil),                          // 138: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 139: tarn.v1.UserMessage
-	(*Host)(nil),                          // 140: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 141: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 142: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 143: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 144: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 145: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 146: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 147: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 148: tarn.v1.DivergentDetail
+	nil,                                   // 111: tarn.v1.RecoveredShare.RecordedEntry
+	nil,                                   // 112: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 113: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 114: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 115: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 116: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 117: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 118: tarn.v1.Tree
+	(*WantedCopy)(nil),                    // 119: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 120: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 121: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 122: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 123: tarn.v1.Share
+	(*AccessRule)(nil),                    // 124: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 125: tarn.v1.Replica
+	(Status)(0),                           // 126: tarn.v1.Status
+	(*FieldViolation)(nil),                // 127: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 128: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 129: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 130: tarn.v1.Offsite
+	(*Consent)(nil),                       // 131: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 132: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 133: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 134: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 135: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 136: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 137: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 138: tarn.v1.LockAction
+	(*Lock)(nil),                          // 139: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 140: tarn.v1.UserMessage
+	(*Host)(nil),                          // 141: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 142: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 143: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 144: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 145: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 146: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 147: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 148: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 149: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 150: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
 	100, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	115, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	116, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
 	101, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
 	102, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
 	103, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	116, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	117, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
 	104, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	117, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	118, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
 	105, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	118, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	119, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
 	14,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	119, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	120, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
 	106, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	119, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	120, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	121, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	120, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	119, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	120, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	121, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	122, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	121, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	120, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
 	18,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
 	20,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	122, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	123, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	124, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	123, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	124, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	125, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
 	17,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	0,   // 26: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	125, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	126, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
 	107, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	122, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	123, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
 	24,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
 	1,   // 31: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
 	108, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	122, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	123, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
 	28,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
 	29,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	126, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	127, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
 	30,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
 	0,   // 38: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
 	28,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	116, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	117, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
 	109, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	125, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	127, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	128, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	126, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	128, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	129, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
 	110, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	129, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	129, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	48,  // 48: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	49,  // 49: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 50: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	116, // 51: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	3,   // 52: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	116, // 53: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 54: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	127, // 55: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	125, // 56: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	124, // 57: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	130, // 58: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	119, // 59: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	124, // 60: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	131, // 61: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	130, // 62: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 63: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 64: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	132, // 65: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	111, // 66: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	116, // 67: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	112, // 68: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 69: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	125, // 70: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	133, // 71: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	134, // 72: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 73: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	135, // 74: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	136, // 75: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	113, // 76: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	137, // 77: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	137, // 78: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 79: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	138, // 80: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	137, // 81: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 82: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	123, // 83: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	136, // 84: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	134, // 85: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	114, // 86: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 87: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	139, // 88: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	119, // 89: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	85,  // 90: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	116, // 91: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	122, // 92: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	124, // 93: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	133, // 94: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	139, // 95: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	140, // 96: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	119, // 97: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	88,  // 98: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	119, // 99: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	127, // 100: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	141, // 101: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	116, // 102: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	119, // 103: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	142, // 104: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	91,  // 105: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	143, // 106: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 107: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	144, // 108: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 109: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	145, // 110: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	119, // 111: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	146, // 112: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	6,   // 113: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	5,   // 114: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	7,   // 115: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	9,   // 116: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	5,   // 117: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	10,  // 118: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	11,  // 119: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	12,  // 120: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	12,  // 121: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	31,  // 122: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	31,  // 123: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	13,  // 124: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	5,   // 125: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	22,  // 126: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	25,  // 127: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	26,  // 128: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	33,  // 129: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	34,  // 130: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	5,   // 131: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	35,  // 132: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	36,  // 133: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	36,  // 134: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	38,  // 135: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 136: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	14,  // 137: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	15,  // 138: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	18,  // 139: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	21,  // 140: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	40,  // 141: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	37,  // 142: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	5,   // 143: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	86,  // 144: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	89,  // 145: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	43,  // 146: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	5,   // 147: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	51,  // 148: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	53,  // 149: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	5,   // 150: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	56,  // 151: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	57,  // 152: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	59,  // 153: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	5,   // 154: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	40,  // 155: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	41,  // 156: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	60,  // 157: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	16,  // 158: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	61,  // 159: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	38,  // 160: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 161: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	50,  // 162: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	44,  // 163: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	45,  // 164: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	46,  // 165: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	5,   // 166: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	92,  // 167: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	98,  // 168: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	99,  // 169: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	94,  // 170: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	96,  // 171: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	96,  // 172: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	97,  // 173: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	62,  // 174: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	5,   // 175: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	65,  // 176: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	67,  // 177: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	68,  // 178: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	63,  // 179: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	64,  // 180: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	40,  // 181: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	5,   // 182: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	69,  // 183: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	71,  // 184: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	5,   // 185: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	76,  // 186: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	78,  // 187: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	5,   // 188: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	72,  // 189: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	5,   // 190: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	73,  // 191: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	75,  // 192: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	5,   // 193: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	79,  // 194: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	147, // 195: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	79,  // 196: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	5,   // 197: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	81,  // 198: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	5,   // 199: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	83,  // 200: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	115, // 201: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	115, // 202: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	8,   // 203: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	115, // 204: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	4,   // 205: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	115, // 206: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	115, // 207: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	115, // 208: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	115, // 209: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	32,  // 210: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	32,  // 211: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	122, // 212: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	122, // 213: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	23,  // 214: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	122, // 215: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	27,  // 216: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	4,   // 217: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	122, // 218: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	122, // 219: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	122, // 220: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	122, // 221: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	122, // 222: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	122, // 223: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	122, // 224: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	122, // 225: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	17,  // 226: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	19,  // 227: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	122, // 228: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	122, // 229: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	122, // 230: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	42,  // 231: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	87,  // 232: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	90,  // 233: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	124, // 234: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	124, // 235: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	52,  // 236: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	54,  // 237: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	55,  // 238: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	132, // 239: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	58,  // 240: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	124, // 241: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	124, // 242: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	124, // 243: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	124, // 244: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	4,   // 245: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	17,  // 246: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	124, // 247: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	124, // 248: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	124, // 249: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	124, // 250: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	124, // 251: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	124, // 252: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	47,  // 253: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	42,  // 254: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	93,  // 255: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	148, // 256: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	144, // 257: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	95,  // 258: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	124, // 259: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	122, // 260: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	145, // 261: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	133, // 262: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	133, // 263: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	66,  // 264: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	133, // 265: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	4,   // 266: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	133, // 267: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	133, // 268: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	133, // 269: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	135, // 270: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	70,  // 271: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	123, // 272: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	123, // 273: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	77,  // 274: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	123, // 275: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	4,   // 276: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	138, // 277: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	138, // 278: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	74,  // 279: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	138, // 280: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	4,   // 281: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	80,  // 282: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	80,  // 283: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	4,   // 284: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	139, // 285: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	82,  // 286: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	4,   // 287: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	84,  // 288: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	201, // [201:289] is the sub-list for method output_type
-	113, // [113:201] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	130, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	130, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	117, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	48,  // 49: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	49,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 51: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	117, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	111, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	117, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	3,   // 55: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	117, // 56: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 57: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	128, // 58: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	126, // 59: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	125, // 60: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	131, // 61: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	120, // 62: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	125, // 63: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	132, // 64: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	131, // 65: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 66: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 67: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	133, // 68: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	112, // 69: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	117, // 70: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	113, // 71: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 72: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	126, // 73: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	134, // 74: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	135, // 75: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 76: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	136, // 77: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	137, // 78: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	114, // 79: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	138, // 80: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	138, // 81: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 82: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	139, // 83: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	138, // 84: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 85: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	124, // 86: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	137, // 87: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	135, // 88: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	115, // 89: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 90: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	140, // 91: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	120, // 92: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	85,  // 93: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	117, // 94: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	123, // 95: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	125, // 96: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	134, // 97: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	140, // 98: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	141, // 99: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	120, // 100: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 101: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	120, // 102: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	128, // 103: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	142, // 104: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	117, // 105: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	120, // 106: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	143, // 107: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	91,  // 108: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	144, // 109: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 110: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	145, // 111: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 112: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	146, // 113: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	120, // 114: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	147, // 115: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	148, // 116: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	6,   // 117: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	5,   // 118: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	7,   // 119: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	9,   // 120: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	5,   // 121: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	10,  // 122: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	11,  // 123: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	12,  // 124: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	12,  // 125: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	31,  // 126: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	31,  // 127: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	13,  // 128: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	5,   // 129: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	22,  // 130: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	25,  // 131: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	26,  // 132: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	33,  // 133: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	34,  // 134: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	5,   // 135: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	35,  // 136: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	36,  // 137: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	36,  // 138: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 139: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 140: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	14,  // 141: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	15,  // 142: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	18,  // 143: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	21,  // 144: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	40,  // 145: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	37,  // 146: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	5,   // 147: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	86,  // 148: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	89,  // 149: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	43,  // 150: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	5,   // 151: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	51,  // 152: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	53,  // 153: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	5,   // 154: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	56,  // 155: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	57,  // 156: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	59,  // 157: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	5,   // 158: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	40,  // 159: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	41,  // 160: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	60,  // 161: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	16,  // 162: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	61,  // 163: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	38,  // 164: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 165: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	50,  // 166: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	44,  // 167: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	45,  // 168: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	46,  // 169: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	5,   // 170: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	92,  // 171: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	98,  // 172: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	99,  // 173: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	94,  // 174: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	96,  // 175: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	96,  // 176: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	97,  // 177: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	62,  // 178: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	5,   // 179: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	65,  // 180: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	67,  // 181: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	68,  // 182: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	63,  // 183: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	64,  // 184: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	40,  // 185: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	5,   // 186: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	69,  // 187: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	71,  // 188: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	5,   // 189: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	76,  // 190: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	78,  // 191: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	5,   // 192: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	72,  // 193: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	5,   // 194: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	73,  // 195: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	75,  // 196: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	5,   // 197: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	79,  // 198: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	149, // 199: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	79,  // 200: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	5,   // 201: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	81,  // 202: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	5,   // 203: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	83,  // 204: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	116, // 205: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	116, // 206: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	8,   // 207: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	116, // 208: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	4,   // 209: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	116, // 210: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	116, // 211: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	116, // 212: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	116, // 213: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	32,  // 214: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	32,  // 215: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	123, // 216: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	123, // 217: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	23,  // 218: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	123, // 219: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	27,  // 220: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	4,   // 221: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	123, // 222: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	123, // 223: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	123, // 224: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	123, // 225: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	123, // 226: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	123, // 227: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	123, // 228: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	123, // 229: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	17,  // 230: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	19,  // 231: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	123, // 232: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	123, // 233: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	123, // 234: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	42,  // 235: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	87,  // 236: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	90,  // 237: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	125, // 238: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	125, // 239: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	52,  // 240: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	54,  // 241: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	55,  // 242: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	133, // 243: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	58,  // 244: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	125, // 245: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	125, // 246: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	125, // 247: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	125, // 248: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	4,   // 249: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	17,  // 250: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	125, // 251: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	125, // 252: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	125, // 253: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	125, // 254: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	125, // 255: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	125, // 256: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	47,  // 257: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	42,  // 258: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	93,  // 259: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	150, // 260: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	145, // 261: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	95,  // 262: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	125, // 263: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	123, // 264: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	146, // 265: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	134, // 266: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	134, // 267: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	66,  // 268: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	134, // 269: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	4,   // 270: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	134, // 271: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	134, // 272: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	134, // 273: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	136, // 274: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	70,  // 275: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	124, // 276: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	124, // 277: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	77,  // 278: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	124, // 279: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	4,   // 280: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	139, // 281: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	139, // 282: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	74,  // 283: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	139, // 284: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	4,   // 285: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	80,  // 286: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	80,  // 287: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	4,   // 288: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	140, // 289: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	82,  // 290: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	4,   // 291: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	84,  // 292: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	205, // [205:293] is the sub-list for method output_type
+	117, // [117:205] is the sub-list for method input_type
+	117, // [117:117] is the sub-list for extension type_name
+	117, // [117:117] is the sub-list for extension extendee
+	0,   // [0:117] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -8635,7 +8765,7 @@ func file_tarn_v1_shares_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   111,
+			NumMessages:   112,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

@@ -326,6 +326,8 @@ const (
 	StateMaker_STATE_MAKER_USER StateMaker = 2
 	// Another snapshot tool, or an administrator with the zfs command.
 	StateMaker_STATE_MAKER_OTHER_TOOL StateMaker = 3
+	// The command `tarn mark`, which scripts call while the data are consistent.
+	StateMaker_STATE_MAKER_MARK StateMaker = 4
 )
 
 // Enum value maps for StateMaker.
@@ -335,12 +337,14 @@ var (
 		1: "STATE_MAKER_TARN",
 		2: "STATE_MAKER_USER",
 		3: "STATE_MAKER_OTHER_TOOL",
+		4: "STATE_MAKER_MARK",
 	}
 	StateMaker_value = map[string]int32{
 		"STATE_MAKER_UNSPECIFIED": 0,
 		"STATE_MAKER_TARN":        1,
 		"STATE_MAKER_USER":        2,
 		"STATE_MAKER_OTHER_TOOL":  3,
+		"STATE_MAKER_MARK":        4,
 	}
 )
 
@@ -3162,7 +3166,9 @@ type Serving struct {
 	// Since when the share has not been served. Unset if it is served, or if the time is unknown.
 	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
 	// Why the share is not served, as text for people.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The share is a backup. It has no clients, and SERVED means that its host takes its snapshots.
+	Backup        bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3223,6 +3229,13 @@ func (x *Serving) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *Serving) GetBackup() bool {
+	if x != nil {
+		return x.Backup
+	}
+	return false
 }
 
 // Fencing is the share's write permission: who may write, under which epoch, by which proof.
@@ -6251,7 +6264,13 @@ type ManageFinding struct {
 	// For an existing copy: the number of its datasets that were changed after their newest snapshot.
 	ModifiedCount int32 `protobuf:"varint,360,opt,name=modified_count,json=modifiedCount,proto3" json:"modified_count,omitempty"`
 	// The property keylocation of a dataset that is encrypted with a key of its own; otherwise empty.
-	KeyLocation   string `protobuf:"bytes,400,opt,name=key_location,json=keyLocation,proto3" json:"key_location,omitempty"`
+	KeyLocation string `protobuf:"bytes,400,opt,name=key_location,json=keyLocation,proto3" json:"key_location,omitempty"`
+	// The dataset is encrypted, with a key of its own or with an inherited one.
+	Encrypted bool `protobuf:"varint,430,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	// The dataset, or its tree, has obstacles that a backup would not have.
+	FitsBackup bool `protobuf:"varint,431,opt,name=fits_backup,json=fitsBackup,proto3" json:"fits_backup,omitempty"`
+	// For a backup: the volumes among its datasets.
+	VolumeCount   int32 `protobuf:"varint,432,opt,name=volume_count,json=volumeCount,proto3" json:"volume_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6459,6 +6478,27 @@ func (x *ManageFinding) GetKeyLocation() string {
 		return x.KeyLocation
 	}
 	return ""
+}
+
+func (x *ManageFinding) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *ManageFinding) GetFitsBackup() bool {
+	if x != nil {
+		return x.FitsBackup
+	}
+	return false
+}
+
+func (x *ManageFinding) GetVolumeCount() int32 {
+	if x != nil {
+		return x.VolumeCount
+	}
+	return 0
 }
 
 // BaseFinding describes how replication from a source to an existing copy would continue.
@@ -9840,7 +9880,9 @@ type TreeSurvey struct {
 	// The promotion whose demotion was complete before the listing.
 	OpId string `protobuf:"bytes,10,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
 	// The first 100 containers.
-	Containers    []*TreeContainer `protobuf:"bytes,360,rep,name=containers,proto3" json:"containers,omitempty"`
+	Containers []*TreeContainer `protobuf:"bytes,360,rep,name=containers,proto3" json:"containers,omitempty"`
+	// Some of the obstacles would be none for a backup.
+	FitsBackup    bool `protobuf:"varint,430,opt,name=fits_backup,json=fitsBackup,proto3" json:"fits_backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9952,6 +9994,13 @@ func (x *TreeSurvey) GetContainers() []*TreeContainer {
 	return nil
 }
 
+func (x *TreeSurvey) GetFitsBackup() bool {
+	if x != nil {
+		return x.FitsBackup
+	}
+	return false
+}
+
 // TreeDataset is a dataset below the root of a tree.
 type TreeDataset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -10034,7 +10083,9 @@ type Offsite struct {
 	DeletedSnapshots []*DeletedSnapshot `protobuf:"bytes,411,rep,name=deleted_snapshots,json=deletedSnapshots,proto3" json:"deleted_snapshots,omitempty"`
 	// Output only. The replica has no dataset of its own. During a recovery it stands for the dataset with this GUID,
 	// which is a copy of another share.
-	LentGuid      uint64 `protobuf:"fixed64,412,opt,name=lent_guid,json=lentGuid,proto3" json:"lent_guid,omitempty"`
+	LentGuid uint64 `protobuf:"fixed64,412,opt,name=lent_guid,json=lentGuid,proto3" json:"lent_guid,omitempty"`
+	// Output only. With lent_guid: the last state that the recovery brings. 0 means the newest.
+	LentUntil     uint64 `protobuf:"fixed64,430,opt,name=lent_until,json=lentUntil,proto3" json:"lent_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10121,6 +10172,13 @@ func (x *Offsite) GetDeletedSnapshots() []*DeletedSnapshot {
 func (x *Offsite) GetLentGuid() uint64 {
 	if x != nil {
 		return x.LentGuid
+	}
+	return 0
+}
+
+func (x *Offsite) GetLentUntil() uint64 {
+	if x != nil {
+		return x.LentUntil
 	}
 	return 0
 }
@@ -10450,6 +10508,86 @@ func (x *HeldOrder) GetHost() string {
 	return ""
 }
 
+// RecordedDataset describes the source of a backup's copy.
+type RecordedDataset struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its full name on its host.
+	Name   string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Volume bool   `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	// Its encryption root, and the keyformat of that; empty if it is not encrypted.
+	KeyRoot   string `protobuf:"bytes,3,opt,name=key_root,json=keyRoot,proto3" json:"key_root,omitempty"`
+	KeyFormat string `protobuf:"bytes,4,opt,name=key_format,json=keyFormat,proto3" json:"key_format,omitempty"`
+	// Its own values of the properties that copies do not get, such as mountpoint.
+	Properties    map[string]string `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordedDataset) Reset() {
+	*x = RecordedDataset{}
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordedDataset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordedDataset) ProtoMessage() {}
+
+func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
+func (*RecordedDataset) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *RecordedDataset) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RecordedDataset) GetVolume() bool {
+	if x != nil {
+		return x.Volume
+	}
+	return false
+}
+
+func (x *RecordedDataset) GetKeyRoot() string {
+	if x != nil {
+		return x.KeyRoot
+	}
+	return ""
+}
+
+func (x *RecordedDataset) GetKeyFormat() string {
+	if x != nil {
+		return x.KeyFormat
+	}
+	return ""
+}
+
+func (x *RecordedDataset) GetProperties() map[string]string {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -10605,12 +10743,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rsnapshot_name\x18\a \x01(\tR\fsnapshotName\x12\x1f\n" +
 	"\vreplica_ids\x18\b \x03(\tR\n" +
 	"replicaIds\x12\x17\n" +
-	"\x06member\x18\xe8\x02 \x01(\tR\x06member\"\xad\x01\n" +
+	"\x06member\x18\xe8\x02 \x01(\tR\x06member\"\xc6\x01\n" +
 	"\aServing\x12+\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.tarn.v1.ServingStateR\x05state\x12+\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x15.tarn.v1.ServingCauseR\x05cause\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xb6\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x17\n" +
+	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\"\xb6\n" +
 	"\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
@@ -10922,7 +11061,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\x8b\a\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xf0\a\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -10953,7 +11092,11 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vquota_count\x18\xe0\x02 \x01(\x05R\n" +
 	"quotaCount\x12&\n" +
 	"\x0emodified_count\x18\xe8\x02 \x01(\x05R\rmodifiedCount\x12\"\n" +
-	"\fkey_location\x18\x90\x03 \x01(\tR\vkeyLocationB\x15\n" +
+	"\fkey_location\x18\x90\x03 \x01(\tR\vkeyLocation\x12\x1d\n" +
+	"\tencrypted\x18\xae\x03 \x01(\bR\tencrypted\x12 \n" +
+	"\vfits_backup\x18\xaf\x03 \x01(\bR\n" +
+	"fitsBackup\x12\"\n" +
+	"\fvolume_count\x18\xb0\x03 \x01(\x05R\vvolumeCountB\x15\n" +
 	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -11331,7 +11474,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x04\n" +
 	"\n" +
 	"TreeSurvey\x12*\n" +
 	"\x05found\x18\x01 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12:\n" +
@@ -11350,14 +11493,16 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\tR\x04opId\x127\n" +
 	"\n" +
 	"containers\x18\xe8\x02 \x03(\v2\x16.tarn.v1.TreeContainerR\n" +
-	"containers\x1a:\n" +
+	"containers\x12 \n" +
+	"\vfits_backup\x18\xae\x03 \x01(\bR\n" +
+	"fitsBackup\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
-	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xbf\x02\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xdf\x02\n" +
 	"\aOffsite\x12+\n" +
 	"\x03rpo\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03rpo\x12\x14\n" +
 	"\x05hours\x18\x02 \x01(\tR\x05hours\x12\x1d\n" +
@@ -11367,7 +11512,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05local\x18\xe8\x02 \x01(\bR\x05local\x12\x1c\n" +
 	"\tpool_guid\x18\x9a\x03 \x01(\tR\bpoolGuid\x12F\n" +
 	"\x11deleted_snapshots\x18\x9b\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x10deletedSnapshots\x12\x1c\n" +
-	"\tlent_guid\x18\x9c\x03 \x01(\x06R\blentGuid\"B\n" +
+	"\tlent_guid\x18\x9c\x03 \x01(\x06R\blentGuid\x12\x1e\n" +
+	"\n" +
+	"lent_until\x18\xae\x03 \x01(\x06R\tlentUntil\"B\n" +
 	"\x0fDeletedSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vformer_name\x18\x02 \x01(\tR\n" +
@@ -11401,7 +11548,19 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"replica_id\x18\x04 \x01(\tR\treplicaId\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x120\n" +
 	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x12\n" +
-	"\x04host\x18\a \x01(\tR\x04host*\xf9\x04\n" +
+	"\x04host\x18\a \x01(\tR\x04host\"\x80\x02\n" +
+	"\x0fRecordedDataset\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06volume\x18\x02 \x01(\bR\x06volume\x12\x19\n" +
+	"\bkey_root\x18\x03 \x01(\tR\akeyRoot\x12\x1d\n" +
+	"\n" +
+	"key_format\x18\x04 \x01(\tR\tkeyFormat\x12H\n" +
+	"\n" +
+	"properties\x18\x05 \x03(\v2(.tarn.v1.RecordedDataset.PropertiesEntryR\n" +
+	"properties\x1a=\n" +
+	"\x0fPropertiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -11443,13 +11602,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x12SLOT_STATE_MARKING\x10\x01\x12\x16\n" +
 	"\x12SLOT_STATE_FILLING\x10\x02\x12\x17\n" +
 	"\x13SLOT_STATE_COMPLETE\x10\x03\x12\x16\n" +
-	"\x12SLOT_STATE_LEAVING\x10\x04*q\n" +
+	"\x12SLOT_STATE_LEAVING\x10\x04*\x87\x01\n" +
 	"\n" +
 	"StateMaker\x12\x1b\n" +
 	"\x17STATE_MAKER_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10STATE_MAKER_TARN\x10\x01\x12\x14\n" +
 	"\x10STATE_MAKER_USER\x10\x02\x12\x1a\n" +
-	"\x16STATE_MAKER_OTHER_TOOL\x10\x03*\x81\x01\n" +
+	"\x16STATE_MAKER_OTHER_TOOL\x10\x03\x12\x14\n" +
+	"\x10STATE_MAKER_MARK\x10\x04*\x81\x01\n" +
 	"\fServingState\x12\x1d\n" +
 	"\x19SERVING_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14SERVING_STATE_SERVED\x10\x01\x12\x1a\n" +
@@ -11647,7 +11807,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -11755,37 +11915,39 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*RecoveryGoal)(nil),          // 103: tarn.v1.RecoveryGoal
 	(*CopyLabel)(nil),             // 104: tarn.v1.CopyLabel
 	(*HeldOrder)(nil),             // 105: tarn.v1.HeldOrder
-	nil,                           // 106: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 107: tarn.v1.Share.MetadataEntry
-	nil,                           // 108: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 109: tarn.v1.Replica.MetadataEntry
-	nil,                           // 110: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 111: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 112: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 113: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 114: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 115: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 116: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 117: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 118: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 119: tarn.v1.CopyLabel.ExtraSpecsEntry
-	(*timestamppb.Timestamp)(nil), // 120: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 121: google.protobuf.Duration
+	(*RecordedDataset)(nil),       // 106: tarn.v1.RecordedDataset
+	nil,                           // 107: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 108: tarn.v1.Share.MetadataEntry
+	nil,                           // 109: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 110: tarn.v1.Replica.MetadataEntry
+	nil,                           // 111: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 112: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 113: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 114: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 115: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 116: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 117: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 118: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 119: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 120: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 121: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 122: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 123: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	106, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	120, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	120, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	107, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	122, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	122, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	107, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	121, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	120, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	120, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	108, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	123, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	122, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	122, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	39,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	108, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	109, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	47,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	120, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	122, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	66,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -11796,191 +11958,192 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	32,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	94,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	97,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	120, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	122, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	31,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	33,  // 25: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 26: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	120, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	122, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	36,  // 28: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	50,  // 29: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	120, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	120, // 31: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	122, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	122, // 31: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 32: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 33: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 34: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	120, // 35: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	122, // 35: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 36: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 37: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 38: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	45,  // 39: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	46,  // 40: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	120, // 41: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	122, // 41: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	44,  // 42: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	42,  // 43: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	41,  // 44: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	120, // 45: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	122, // 45: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	40,  // 46: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	43,  // 47: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 48: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
 	103, // 49: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	120, // 50: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	122, // 50: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
 	61,  // 51: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	120, // 52: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	120, // 53: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	120, // 54: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	122, // 52: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	122, // 53: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	122, // 54: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
 	45,  // 55: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
 	41,  // 56: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 57: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	120, // 58: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	122, // 58: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 59: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 60: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 61: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	120, // 62: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	120, // 63: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	121, // 64: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	120, // 65: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	121, // 66: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	122, // 62: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	122, // 63: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	123, // 64: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	122, // 65: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	123, // 66: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	48,  // 67: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	120, // 68: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	120, // 69: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	122, // 68: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	122, // 69: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
 	46,  // 70: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
 	60,  // 71: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 72: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 73: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	120, // 74: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	120, // 75: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	120, // 76: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	109, // 77: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	122, // 74: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	122, // 75: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 76: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	110, // 77: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
 	66,  // 78: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
 	71,  // 79: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	120, // 80: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	122, // 80: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
 	54,  // 81: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
 	60,  // 82: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	52,  // 83: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
 	93,  // 84: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	120, // 85: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	122, // 85: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
 	51,  // 86: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
 	101, // 87: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
 	50,  // 88: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	120, // 89: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	122, // 89: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 90: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 91: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	120, // 92: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	120, // 93: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	121, // 94: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	122, // 92: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	122, // 93: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	123, // 94: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
 	53,  // 95: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	19,  // 96: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	120, // 97: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	122, // 97: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
 	54,  // 98: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	12,  // 99: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
 	36,  // 100: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	121, // 101: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	121, // 102: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	123, // 101: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	123, // 102: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	13,  // 103: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	120, // 104: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	122, // 104: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
 	56,  // 105: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	120, // 106: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	121, // 107: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	121, // 108: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	120, // 109: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	122, // 106: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	123, // 107: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	123, // 108: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	122, // 109: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
 	14,  // 110: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	120, // 111: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	122, // 111: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
 	57,  // 112: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	120, // 113: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	122, // 113: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
 	58,  // 114: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	120, // 115: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	120, // 116: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	122, // 115: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	122, // 116: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
 	61,  // 117: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
 	15,  // 118: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	120, // 119: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	122, // 119: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
 	60,  // 120: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
 	63,  // 121: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	120, // 122: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	120, // 123: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	122, // 122: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	122, // 123: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
 	99,  // 124: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	120, // 125: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	120, // 126: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	120, // 127: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 125: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	122, // 126: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	122, // 127: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
 	1,   // 128: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	110, // 129: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	120, // 130: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	120, // 131: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	120, // 132: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	111, // 129: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	122, // 130: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	122, // 131: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 132: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
 	0,   // 133: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
 	0,   // 134: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
 	0,   // 135: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	120, // 136: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	120, // 137: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 136: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	122, // 137: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
 	16,  // 138: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	111, // 139: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	120, // 140: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	120, // 141: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	112, // 139: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	122, // 140: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	122, // 141: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
 	17,  // 142: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	112, // 143: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	120, // 144: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	113, // 143: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	122, // 144: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
 	76,  // 145: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
 	22,  // 146: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
 	20,  // 147: tarn.v1.Host.state:type_name -> tarn.v1.HostState
 	21,  // 148: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	120, // 149: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	120, // 150: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	113, // 151: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	122, // 149: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	122, // 150: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	114, // 151: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
 	61,  // 152: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	120, // 153: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	122, // 153: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
 	22,  // 154: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	120, // 155: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	122, // 155: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
 	72,  // 156: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	120, // 157: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	122, // 157: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
 	75,  // 158: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
 	74,  // 159: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
 	2,   // 160: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	114, // 161: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	120, // 162: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	115, // 163: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	120, // 164: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	120, // 165: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	121, // 166: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	121, // 167: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	115, // 161: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	122, // 162: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	116, // 163: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	122, // 164: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	122, // 165: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	123, // 166: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	123, // 167: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
 	23,  // 168: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	121, // 169: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	123, // 169: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
 	46,  // 170: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
 	86,  // 171: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	116, // 172: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	120, // 173: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	120, // 174: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	120, // 175: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	120, // 176: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	117, // 172: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	122, // 173: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	122, // 174: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	122, // 175: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	122, // 176: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
 	24,  // 177: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	120, // 178: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	120, // 179: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	120, // 180: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	122, // 178: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	122, // 179: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 180: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
 	8,   // 181: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
 	95,  // 182: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
 	27,  // 183: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	120, // 184: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	122, // 184: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
 	9,   // 185: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
 	46,  // 186: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
 	10,  // 187: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
 	26,  // 188: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	120, // 189: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	122, // 189: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
 	98,  // 190: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	117, // 191: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	118, // 191: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
 	100, // 192: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	118, // 193: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	119, // 193: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
 	98,  // 194: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	121, // 195: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	120, // 196: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	123, // 195: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	122, // 196: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
 	102, // 197: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	120, // 198: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	122, // 198: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
 	97,  // 199: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	119, // 200: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	120, // 200: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
 	28,  // 201: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	120, // 202: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	203, // [203:203] is the sub-list for method output_type
-	203, // [203:203] is the sub-list for method input_type
-	203, // [203:203] is the sub-list for extension type_name
-	203, // [203:203] is the sub-list for extension extendee
-	0,   // [0:203] is the sub-list for field type_name
+	122, // 202: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	121, // 203: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	204, // [204:204] is the sub-list for method output_type
+	204, // [204:204] is the sub-list for method input_type
+	204, // [204:204] is the sub-list for extension type_name
+	204, // [204:204] is the sub-list for extension extendee
+	0,   // [0:204] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -11996,7 +12159,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   91,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

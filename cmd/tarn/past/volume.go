@@ -1,0 +1,79 @@
+package past
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/agent/naming"
+	"tarn/agent/properties"
+	"tarn/cmd/tarn/command"
+	"tarn/internal/loop"
+	"tarn/zfs"
+)
+
+// CloneVolume makes a clone with a device of a volume's state: the one with a name, or else the newest at or before a
+// time. With marked it chooses among the states of `tarn mark`.
+func CloneVolume(ctx context.Context, volume, name string, at time.Time, marked bool) (clone string, state zfs.Version, err error) {
+	if os.Geteuid() != 0 {
+		return "", state, needsRoot("a device shows all files of its volume")
+	}
+	host, d, err := findVolume(ctx, volume)
+	if err != nil {
+		return "", state, err
+	}
+	versions, err := host.Versions(ctx, d.Name)
+	for _, v := range zfs.History(versions).Snapshots() {
+		if name != "" && naming.Means(name, v.Name) || name == "" && !v.Creation.After(at) && (!marked || naming.IsMarked(v.Name)) {
+			state = v
+		}
+	}
+	if err != nil || state.GUID == 0 {
+		return "", state, cmp.Or[error](err, command.Fail(command.ExitNotFound, "%s has no such state", d.Name).Next("zfs list -t snapshot -o name,creation %s", command.FileWord(d.Name)))
+	}
+	pool, _, _ := strings.Cut(d.Name, "/")
+	clone = fmt.Sprintf("%s/tarn-device-%s", pool, state.GUID)
+	err = host.Clone(ctx, state.FullName(), clone, map[string]string{zfs.PropVolMode: "dev", zfs.PropReadOnly: "off", naming.Exclude: "on"})
+	if errors.Is(err, zfs.ErrExists) {
+		err = command.Fail(command.ExitRefused, "that state has the device %s already, which may have been written to", zfs.VolumeDevice(clone)).Next("use it, or remove it first: zfs destroy %s", clone)
+	}
+	for tries := 0; err == nil && tries < 100 && !exists(zfs.VolumeDevice(clone)); tries++ { // udev makes the link
+		err = loop.Sleep(ctx, 100*time.Millisecond)
+	}
+	return clone, state, err
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// findVolume returns the volume with a name, or else the copy of such a one.
+func findVolume(ctx context.Context, name string) (*zfs.Host, zfs.Dataset, error) {
+	host, all, err := listDatasets(ctx)
+	fit := slices.DeleteFunc(slices.Clone(all), func(d zfs.Dataset) bool { return !d.Volume || d.Name != name })
+	if len(fit) == 0 {
+		fit = slices.DeleteFunc(all, func(d zfs.Dataset) bool {
+			return !d.Volume || properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name != name
+		})
+	}
+	var names []string
+	for _, d := range fit {
+		names = append(names, d.Name)
+	}
+	switch {
+	case err != nil:
+	case len(fit) == 0:
+		err = command.Fail(command.ExitNotFound, "this machine has no volume %s, and no copy of one", name).Next("zfs list -t volume")
+	case len(fit) > 1:
+		err = command.Usage("this machine has several copies of %s", name).Next("name one of %s", command.SomeOf(names))
+	default:
+		return host, fit[0], obstacle(fit[0])
+	}
+	return nil, zfs.Dataset{}, err
+}

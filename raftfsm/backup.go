@@ -1,0 +1,54 @@
+package raftfsm
+
+import (
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// A backup is a share or a group whose owner, the source, was adopted in place and never moves. A recovery makes another
+// backup without a source, which ends as soon as its datasets have arrived.
+
+// IsBackup reports whether a share is a backup, or a member of one. s may be nil.
+func IsBackup(s *tarnv1.Share) bool { return extraspec.IsBackup(s.GetExtraSpecs()) }
+
+// IsSource reports whether r is the source of the backup s.
+func IsSource(s *tarnv1.Share, r *tarnv1.Replica) bool {
+	return IsBackup(s) && s.GetFencing().GetOwnerReplicaId() == r.GetId() && r.GetManagedFrom() != ""
+}
+
+// KeepsBackups reports whether a host's agent knows backups. An older one would fence a source, and mount a copy.
+func KeepsBackups(h *tarnv1.Host) bool { return h.GetCapabilities()[extraspec.BackupKey] == "true" }
+
+// usesBackup reports whether a command sets tarn:backup, which older nodes reject as unknown.
+func usesBackup(cmd *raftv1.Command) bool {
+	return cmd.GetCreateShare().GetShare().GetExtraSpecs()[extraspec.BackupKey]+cmd.GetSetShareSpecs().GetPromise().GetExtraSpecs()[extraspec.BackupKey]+
+		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[extraspec.BackupKey] != ""
+}
+
+// checkBackupHost refuses a replica of a backup on a host that cannot keep one.
+func checkBackupHost(s *tarnv1.Share, h *tarnv1.Host) *Error {
+	if IsBackup(s) && !KeepsBackups(h) {
+		return refuse(FailedPrecondition, "host_id", "the agent of host %s cannot keep a backup yet; upgrade it", h.GetName())
+	}
+	return nil
+}
+
+// checkNewBackup refuses a new backup whose first replica, r, is not a dataset that is adopted in place.
+func checkNewBackup(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
+	if IsBackup(s) && (r.GetManagedFrom() == "" || !s.GetInPlace() || s.GetPath() != "") {
+		return refuse(FailedPrecondition, "share_type", "is for backups of datasets that exist: `tarn replicate DATASET --to HOST --backup` makes one")
+	}
+	return checkBackupHost(s, h)
+}
+
+// CopyHost returns the name of a host that has a copy of a share, if possible a complete one at home, or else "HOST".
+func (s *state) CopyHost(share *tarnv1.Share) string {
+	name := "HOST"
+	for r := range s.replicasOf(share.GetId()) {
+		if h, _ := s.Host(r.GetHostId()); r.GetId() != share.GetFencing().GetOwnerReplicaId() && (name == "HOST" || HasData(r) && !MayBeAway(r)) {
+			name = h.GetName()
+		}
+	}
+	return name
+}
