@@ -161,7 +161,10 @@ func named(active []zfs.Dataset, shares map[string]string, name string) ([]zfs.D
 		return slices.DeleteFunc(slices.Clone(active), func(d zfs.Dataset) bool { return !keep(d) })
 	}
 	if found := those(func(d zfs.Dataset) bool { return strings.HasPrefix(d.Name+"/", name+"/") }); len(found) > 0 {
-		return found, nil
+		top := found[0] // a backup may have other shares below it
+		return slices.DeleteFunc(found, func(d zfs.Dataset) bool {
+			return top.Name == name && d.Name != name && inventory.TreeOf(d) != inventory.TreeOf(top)
+		}), nil
 	}
 	share, member, isMember := strings.Cut(name, "/")
 	ids := slices.DeleteFunc(slices.Collect(maps.Keys(shares)), func(id string) bool { return shares[id] != share && id != share })

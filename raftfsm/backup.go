@@ -17,6 +17,12 @@ func IsSource(s *tarnv1.Share, r *tarnv1.Replica) bool {
 	return IsBackup(s) && s.GetFencing().GetOwnerReplicaId() == r.GetId() && r.GetManagedFrom() != ""
 }
 
+// HasSource reports whether a share is a backup, and none that a recovery makes.
+func (s *state) HasSource(share *tarnv1.Share) bool {
+	owner, _ := s.Replica(share.GetFencing().GetOwnerReplicaId())
+	return IsSource(share, owner)
+}
+
 // KeepsBackups reports whether a host's agent knows backups. An older one would fence a source, and mount a copy.
 func KeepsBackups(h *tarnv1.Host) bool { return h.GetCapabilities()[extraspec.BackupKey] == "true" }
 

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -102,6 +103,9 @@ func (tx *txn) checkReplicable(s *tarnv1.Share) *Error {
 		return refuse(FailedPrecondition, "share_id", "%s", tx.wording(
 			"the share has no replication_type; an operator can give it one: tarn share set "+s.GetId()+" --replication-type readable",
 			"the type of the share has no replication_type; its share cannot be replicated"))
+	}
+	if Cloned(s) && s.GetExtraSpecs()[extraspec.BackupKey] != "" { // its streams would be plain, also if the backup is encrypted
+		return refuse(FailedPrecondition, "share_id", "the share is a clone of a backup, and gets no copy; `tarn recover` makes datasets that can")
 	}
 	owner, ok := tx.owner(s)
 	if !ok || ShownStatus(owner) != tarnv1.Status_STATUS_AVAILABLE {

@@ -35,7 +35,7 @@ func (r record) Parts() (name, property, value string, source Source) {
 func Harmless(args ...string) error { return invocation{op: "test", args: args}.checkSafe() }
 
 // Acceptable judges a stream's header.
-func (h StreamHeader) Acceptable(want GUID) error { return h.checkAllowed(want, false) }
+func (h StreamHeader) Acceptable(want GUID) error { return h.checkAllowed(want, false, false) }
 
 // Stuck makes h believe that n commands of a pool cannot be ended.
 func (h *Host) Stuck(pool string, n int) {

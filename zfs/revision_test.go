@@ -59,9 +59,8 @@ func TestRevisionCountsEachChange(t *testing.T) {
 			t.Errorf("%s is not counted", strings.TrimSpace(line))
 		}
 	}
-	volumes, err := h.VolumesOf(ctx, []string{p.Name, p.Name + "/absent"}, "my:note")
-	if _, listed := volumes[p.Name+"/volume"]; err != nil || len(volumes) != 1 || !listed {
-		t.Errorf("volumes %v, %v", volumes, err)
+	if d, err := h.Dataset(ctx, p.Name+"/volume"); err != nil || !d.Volume {
+		t.Errorf("the volume is %+v, %v", d, err)
 	}
 	before := synced()
 	if err := realzfs.Export(p); err != nil || h.Revision(p.Name) == before {

@@ -30,9 +30,6 @@ func TestSeveralRootsAreListed(t *testing.T) {
 		if list, err := h.Each(ctx, roots); err != nil || len(list) != 2 || list[0].Name != a {
 			t.Errorf("%d missing: each %v, %v", missing, list, err)
 		}
-		if all, err := h.VolumesOf(ctx, roots, "my:note"); err != nil || len(all) > 0 {
-			t.Errorf("%d missing: volumes %v, %v", missing, all, err)
-		}
 		if all, err := h.VersionsOf(ctx, roots); err != nil || len(all[b]) != 1 {
 			t.Errorf("%d missing: versions %v, %v", missing, all, err)
 		}

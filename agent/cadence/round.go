@@ -50,7 +50,7 @@ func (c *Cadence) round(ctx context.Context) error {
 		return err
 	}
 	c.recordChangeTimes(unsure, there, begun)
-	batch := c.selectSnapshots(due, there, begun, exact && flushed)
+	batch := c.selectSnapshots(due, there, begun, exact, flushed)
 	if len(batch) > 0 {
 		err = c.take(ctx, batch)
 	}
@@ -221,9 +221,9 @@ func (c *Cadence) recordVersions(e *entry, asked catalog.Moment, versions zfs.Hi
 }
 
 // selectSnapshots updates the due entries from the listing of datasets, and returns the snapshots to
-// take. If the listing is not exact, a dataset that seems unchanged may have had a recent write, so
+// take. Unless the pool was synced, and a volume flushed, a dataset that seems unchanged may have had a recent write, so
 // its AsOf does not advance.
-func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun time.Time, exact bool) []pending {
+func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun time.Time, synced, flushed bool) []pending {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var batch []pending
@@ -244,7 +244,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 			e.seen.Below = there.Child(e.Dataset)
 			defer e.Notify()
 		}
-		clean := d.Written == 0 && e.seen.Head.GUID != 0
+		clean, exact := d.Written == 0 && e.seen.Head.GUID != 0, synced && (flushed || !d.Volume)
 		c.quiet = c.quiet || clean
 		if clean && exact && !e.seen.Idle {
 			defer e.Notify()

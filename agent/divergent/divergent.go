@@ -152,6 +152,9 @@ func (c Copies) yield(ctx context.Context, d zfs.Dataset, all []zfs.Dataset) (bo
 		if clone.Local(naming.MarkReplica) == "" {
 			return false, &zfs.Error{Op: "destroy", Object: d.Name, Class: zfs.ErrHasClones, Text: clone.Name + " is a clone of it: destroy or promote that first"}
 		}
+		if err := inventory.CheckYield(d, clone); err != nil {
+			return false, err
+		}
 		return true, c.yieldTo(ctx, clone, d.Name)
 	}
 	return false, nil

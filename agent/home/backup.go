@@ -80,7 +80,7 @@ func (h inert) GiveBack(ctx context.Context, d zfs.Dataset, _ string) (zfs.Datas
 	return h.c.release(ctx, d)
 }
 
-// Fit makes the properties of a copy fit the dataset d, or its clone, and returns them. A volume gets no device, and none
+// Fit makes the properties of a copy fit the dataset d, and returns them. A volume gets no device, and none
 // of the properties of file systems.
 func Fit(props map[string]string, d zfs.Dataset) map[string]string {
 	if d.Volume {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/naming"
+	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -72,4 +73,13 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 		c.CreatedAt = timestamppb.New(at)
 	}
 	return c
+}
+
+// CheckYield refuses to promote a share that is cloned from origin, the encrypted copy of a backup. It would become an
+// encryption root, which its type does not allow.
+func CheckYield(origin, clone zfs.Dataset) error {
+	if clone.Encrypted && KindOf(origin) == place.Inert && KindOf(clone) == "" {
+		return &zfs.Error{Op: "destroy", Object: origin.Name, Class: zfs.ErrHasClones, Text: "a share uses its key", Next: "`tarn share delete " + MarksOf(clone).Share + "` first"}
+	}
+	return nil
 }

@@ -127,14 +127,14 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 // examineInert is the rest of examine for a place without a path. The copy of a system has the mountpoints of one, and
 // the copy of a disk is a volume, so only root can tell such a copy from this host's own datasets.
 func (s *Store) examineInert(p Place, f finding, byRoot bool) (finding, error) {
-	held, known := s.Of(p.Dataset)
+	_, known := s.Of(p.Dataset)
 	system := f.exists && (f.volume || IsSystemPath(f.mountpoint))
 	switch f.mountpoint, f.top = "", ""; {
 	case f.guid != 0 && s.records()[p.Replica].GUID == f.guid:
 		return f, nil
 	case slices.ContainsFunc(f.mounted, IsSystemPath):
 		return f, refusef("dataset %s is mounted at a path of the operating system: unmount it, or name another dataset", p.Dataset)
-	case system && !byRoot && held.GUID != f.guid && s.cfg.Unprivileged:
+	case system && !byRoot && !known && s.cfg.Unprivileged:
 		return f, needsRoot(p, "/"+p.Dataset, "dataset "+p.Dataset+" is a volume, or has a mountpoint of the operating system")
 	}
 	return f, s.checkNew(p, f, known || byRoot)

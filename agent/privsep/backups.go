@@ -3,7 +3,6 @@ package privsep
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"tarn/agent/naming"
@@ -42,11 +41,12 @@ func (s *Server) isVolume(ctx context.Context, name string) (bool, error) {
 	return string(kind) == "volume\n", err
 }
 
-// checkCloneOrigin makes sure that exactly the clones of volumes have noDevice. args has passed Policy.Check.
+// checkCloneOrigin refuses the clone of a volume, which has a device until ZFS has set its properties. args has passed
+// Policy.Check.
 func (s *Server) checkCloneOrigin(ctx context.Context, args []string) error {
 	volume, err := s.isVolume(ctx, args[len(args)-2])
-	if err == nil && volume != slices.Contains(args, noDevice) {
-		return fmt.Errorf("%w: the clone of a volume needs %s, and no other may have it", ErrRefused, noDevice)
+	if err == nil && volume {
+		return fmt.Errorf("%w: a clone of a volume", ErrRefused)
 	}
 	return err
 }

@@ -44,7 +44,7 @@ func TestPlaceWidensLittle(t *testing.T) {
 	if policy.exportable("/home") != nil || policy.exportable("/home/eve") == nil {
 		t.Error("the wrong paths may be exported")
 	}
-	if NewServer(Config{Policy: policy}).screenFor(t.Context(), "tank/home@a")(zfs.StreamHeader{}) == nil {
+	if NewServer(Config{Policy: policy}).screenFor(t.Context(), []string{"tank/home@a"})(zfs.StreamHeader{}) == nil {
 		t.Error("a full stream may create the dataset")
 	}
 }

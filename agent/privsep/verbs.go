@@ -207,9 +207,6 @@ func (p Policy) checkCreate(args []string) error {
 
 func (p Policy) checkClone(args []string) error {
 	return checkArgs(args, options{"-o": p.assignment}, two(p.ownSnapshot, func(dataset string) error {
-		if slices.Contains(args, noDevice) { // checkCloneOrigin makes sure that it is a volume
-			return p.is(kindReplica, kindKept)(dataset)
-		}
 		return errors.Join(p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args), p.checkHarmless(dataset, args))
 	}))
 }

@@ -154,13 +154,14 @@ func (w *Worker) rebase(ctx context.Context) error {
 		return fmt.Errorf("list data put aside: %w", err)
 	}
 	v, ok := zfs.History(versions).Find(w.s.f.common())
-	if !ok {
-		// The common snapshot is gone. Record that there is none, which leads to a full pull.
+	if !ok || w.s.f.moved.Volume {
+		// The common snapshot is gone, or its clone would have a device until ZFS has set its properties. Record that
+		// there is none, which leads to a full pull.
 		return w.cfg.Engine.Set(ctx, moved, map[string]string{naming.MarkOp: inventory.RebasePrefix + "0"})
 	}
 	m := w.newMarks(inventory.RoleReplica)
 	m.Epoch = max(m.Epoch, inventory.MarksOf(*w.s.f.moved).Epoch)
-	props := home.Fit(restingProps(m), *w.s.f.moved)
+	props := restingProps(m)
 	maps.Copy(props, w.home().NewProperties())
 	if err := w.keepMountProps(ctx, moved, props); err != nil {
 		return err

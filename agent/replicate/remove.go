@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"tarn/agent/inventory"
@@ -107,6 +108,10 @@ func (w *Worker) yield(ctx context.Context, dataset string) error {
 		switch {
 		case !strings.HasPrefix(d.Origin, dataset+"@"):
 		case strings.HasPrefix(d.Name, w.l.root()+"/") || inventory.PlacedBy(d, w.l.root()) != "":
+			origin := list[max(0, slices.IndexFunc(list, func(o zfs.Dataset) bool { return o.Name == dataset }))]
+			if err := inventory.CheckYield(origin, d); err != nil {
+				return err
+			}
 			return w.yieldTo(ctx, d, dataset)
 		default:
 			e.Text = fmt.Sprintf("somebody made the clone %s of %s", d.Name, d.Origin)

@@ -62,6 +62,24 @@ func TestGridOfTheManual(t *testing.T) {
 	}
 }
 
+func TestEachBoundaryAlsoKeepsItsMarkedState(t *testing.T) {
+	var times []time.Time
+	for _, minute := range []time.Duration{10, 20, 50, 70, 110, 130} {
+		times = append(times, day.Add(minute*time.Minute))
+	}
+	snaps := taken(times...)
+	for _, i := range []int{0, 1, 3} {
+		snaps[i].Name = naming.Marked(snaps[i].Creation)
+	}
+	hourly := policy{rules: []keepRule{{upTo: 24 * time.Hour, every: time.Hour}}}
+	if got := slices.Sorted(maps.Keys(hourly.grid(snaps, day.Add(3*time.Hour)))); !slices.Equal(got, []zfs.GUID{2, 3, 4, 5, 6}) {
+		t.Errorf("an hourly policy keeps %v", got)
+	}
+	if got := (policy{}).grid(snaps, day.AddDate(1, 0, 0)); !maps.Equal(got, map[zfs.GUID]int{4: newestMarked}) {
+		t.Errorf("no policy keeps %v", got)
+	}
+}
+
 // anyPolicy draws rules as tarn:keep allows them.
 func anyPolicy(t *rapid.T) policy {
 	var p policy

@@ -18,6 +18,12 @@ func mounted(name string, change ...func(*zfs.Dataset)) zfs.Dataset {
 	return d
 }
 
+func volume(name string, change ...func(*zfs.Dataset)) zfs.Dataset {
+	d := mounted(name, change...)
+	d.Volume, d.Mounted, d.Mountpoint, d.CanMount = true, false, "", ""
+	return d
+}
+
 func has(property, value string) func(*zfs.Dataset) {
 	return func(d *zfs.Dataset) { d.User[property] = zfs.Property{Value: value, Source: zfs.SourceLocal} }
 }
@@ -72,12 +78,29 @@ func TestExclusions(t *testing.T) {
 	in := input(
 		mounted("p/t/a"), mounted("p/t/a/cache"), mounted("p/t/a/cache/deep"), mounted("p/t/b", has("tarn:exclude", "Yes")),
 		mounted("p/t/c", func(d *zfs.Dataset) { d.Mounted, d.CanMount = false, "off" }), mounted("p/t/c/cache", has("tarn:exclude", "off")),
+		volume("p/t/disk"), volume("p/t/swap", has("tarn:exclude", "on")),
 	)
-	in.Tree.Exclude, in.Volumes = []string{"*/cache"}, []Volume{{Name: "p/t/disk"}, {Name: "p/t/swap", Exclude: "on"}}
+	in.Tree.Exclude = []string{"*/cache"}
 	got, _ := Survey(in)
 	if !slices.Equal(found(got), []string{"a", "c/cache"}) || got.GetExcludedCount() != 4 || got.GetContainerCount() != 1 ||
 		len(got.GetObstacles()) != 1 || !strings.Contains(got.GetObstacles()[0], "p/t/disk is a volume") {
 		t.Error(got)
+	}
+}
+
+func TestBackupTakesAllButOtherShares(t *testing.T) {
+	in := input(
+		volume("p/t/disk"), mounted("p/t/heir", func(d *zfs.Dataset) { d.Encrypted, d.EncryptionRoot = true, "p/t" }),
+		mounted("p/t/hidden", func(d *zfs.Dataset) { d.Mounted, d.CanMount = false, "off" }), mounted("p/t/hidden/os", func(d *zfs.Dataset) { d.Mountpoint = "/" }),
+		mounted("p/t/legacy", func(d *zfs.Dataset) { d.Mountpoint, d.ReadOnly = "", true }),
+	)
+	if got, _ := Survey(in); !got.GetFitsBackup() || len(got.GetFound()) > 0 {
+		t.Errorf("as a tree that moves: %v", got)
+	}
+	in.Datasets = append(in.Datasets, mounted("p/t/new-copy"), mounted("p/t/share", of("other")), mounted("p/t/share/child"), volume("p/t/swap", has("tarn:exclude", "on")))
+	in.Backup, in.Others = true, map[string]bool{"p/t/new-copy": true}
+	if got, _ := Survey(in); !slices.Equal(found(got), []string{"disk", "heir", "hidden", "hidden/os", "legacy"}) || len(got.GetObstacles()) > 0 {
+		t.Errorf("as a backup: %v", got)
 	}
 }
 

@@ -58,12 +58,11 @@ func backupClone(who gate.Caller, req *tarnv1.CreateShareRequest, h *history) (*
 			hostPart(h.replicas[i].GetHost()), display.ShellWord(h.replicas[i].GetDataset()), stamp(h.at))
 	case len(h.replicas) == 0:
 		return nil, gate.Refused("availability_zone", "the backup has no copy there, and its source gets no clone; `tarn replica list --share %s` shows the copies", h.share.GetId())
-	case req.GetShareType() != "":
-		return req, nil
 	}
-	own := proto.CloneOf(req) // it has the backup's type without these, and the key of the copy if that is encrypted
-	own.ExtraSpecs = map[string]string{extraspec.BackupKey: "off", extraspec.EncryptionKey: "off", extraspec.ReplicasKey: "1"}
+	own := proto.CloneOf(req) // it is no backup, whatever its type, and has the key of the copy if that is encrypted
+	own.ExtraSpecs = map[string]string{}
 	maps.Copy(own.ExtraSpecs, req.GetExtraSpecs())
+	maps.Copy(own.ExtraSpecs, map[string]string{extraspec.BackupKey: "off", extraspec.EncryptionKey: "off", extraspec.ReplicasKey: "1"})
 	return own, nil
 }
 

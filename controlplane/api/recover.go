@@ -98,6 +98,9 @@ func (r *recovery) listCopies(ctx context.Context) (absent []string, err error) 
 		return nil, err
 	}
 	for _, c := range said.GetCopies() {
+		if s, _ := r.v.Share(c.GetShareId()); raftfsm.IsBackup(s) && !r.v.HasSource(s) { // a recovery makes it, and it has the names of its source
+			continue
+		}
 		if !gate.IsLabel(c.GetLabel()) {
 			c.Label = nil
 		}
@@ -219,6 +222,9 @@ func (r *recovery) describeNew(ctx context.Context, item *recovered, s *tarnv1.S
 	kind, err := workflow.EnsureShareType(ctx, r.asCaller, workflow.TypeFor(item.isBackup(), label.GetTree() != nil, limited, item.copies[0].GetEncrypted()))
 	if err != nil {
 		return err
+	}
+	if item.isBackup() != extraspec.IsBackup(kind.GetExtraSpecs()) {
+		return gate.Refused("", "the recovery needs the name of share type %s, whose %s does not fit; rename it with `tarn share-type set %[1]s --name NEW`", kind.GetName(), extraspec.BackupKey)
 	}
 	own := map[string]string{extraspec.RevertKey: "true"}
 	maps.Copy(own, label.GetExtraSpecs())

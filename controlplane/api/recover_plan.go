@@ -176,7 +176,7 @@ func (r *recovery) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*reco
 
 // lacksState reports whether the request has a time, and a copy no state of that.
 func (r *recovery) lacksState(c *tarnv1.StoredCopy) bool {
-	return r.req.GetAt() != nil && c.GetAtTime() == nil
+	return r.req.GetAt() != nil && c.GetAtTime() == nil && !c.GetLabel().GetTree().GetContainer() // that has no files
 }
 
 // isBack reports whether the member of a copy has come back, or is coming, with its group.

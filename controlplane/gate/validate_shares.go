@@ -142,7 +142,7 @@ func (c *checker) dataset(field, v string) {
 	}
 	parts := strings.Split(v, "/")
 	if len(parts) < 2 {
-		c.fail(field, "is %q, a whole pool cannot be adopted: name a dataset below it, as pool/dataset", v)
+		c.fail(field, "is %q, a whole pool cannot be adopted: name a dataset below it, as pool/dataset, or take its tree with `tarn replicate -r`", v)
 	}
 	for _, part := range parts {
 		if part == "" || part == "." || part == ".." || part[0] == '-' || strings.TrimSpace(part) != part || strings.Trim(part, datasetBytes) != "" {

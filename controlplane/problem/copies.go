@@ -84,6 +84,9 @@ func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarn
 		if s.GetTree() != nil {
 			f.command += " -r"
 		}
+		if raftfsm.IsBackup(s) {
+			f.command += " --backup"
+		}
 		t.addProblem(f, "%s has no copy: `tarn replicate` has not finished. Run `%s` to go on.", t.shareText(s), f.command)
 	case len(copies) == 0:
 		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))

@@ -15,7 +15,7 @@ import (
 // checkShare counts a share, and finds the problems in its stored record.
 func (t *tally) checkShare(s *tarnv1.Share) {
 	t.out.Shares++
-	if raftfsm.MayStand(s) {
+	if raftfsm.MayStand(s) || raftfsm.IsBackup(s) {
 		t.out.SharesServedInIsolation++
 	}
 	t.checkSecondConsent(s)

@@ -7,6 +7,7 @@ import (
 
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -140,8 +141,7 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	steps := schedule.PlanDrain(plan)
 	for i := range steps {
 		if raftfsm.IsBackup(share) && steps[i].Leaving == f.GetOwnerReplicaId() {
-			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, NeedsOperator: true, Reason: fmt.Sprintf(
-				"backup %s (%s) stays, because its source never moves: unmanage its copies, and then `tarn share unmanage %[2]s` ends it", share.GetName(), shareID)}
+			steps[i] = r.sourceStays(share)
 		}
 		if r.endsAddress(share, steps[i]) {
 			leaving, _ := r.view.Replica(steps[i].Leaving)
@@ -166,6 +166,16 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		}
 	}
 	return append(steps, r.localCopiesStay(share)...)
+}
+
+// sourceStays returns the step for the source of a backup on a draining host.
+func (r *round) sourceStays(backup *tarnv1.Share) schedule.DrainStep {
+	source, _ := r.view.Replica(backup.GetFencing().GetOwnerReplicaId())
+	way := "delete or unmanage its copies, and then `tarn share unmanage " + backup.GetId() + "` ends it"
+	if _, silent := r.hostSilence(source.GetHostId()); silent {
+		way = display.LostSource(backup.GetId())
+	}
+	return schedule.DrainStep{Leaving: source.GetId(), NeedsOperator: true, Reason: "backup " + backup.GetName() + " stays, because its source never moves: " + way}
 }
 
 // localCopiesStay returns a step for each local copy on a draining host. Only a person can choose another disk for it.

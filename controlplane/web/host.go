@@ -31,7 +31,7 @@ func loadHost(v *visit) (any, error) {
 		if !r.IsOwner() {
 			continue
 		}
-		if p.Serves++; r.Share.Served.Tone == critical {
+		if p.Serves++; r.Share.Served.Tone == critical && !r.Share.IsBackup() {
 			p.Unserved++
 		}
 	}

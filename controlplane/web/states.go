@@ -7,6 +7,7 @@ import (
 
 	"tarn/internal/condition"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -66,6 +67,9 @@ type shareRow struct {
 	Loses string
 }
 
+// IsBackup reports whether the share is a backup, which has no clients and is never promoted.
+func (s *shareRow) IsBackup() bool { return extraspec.IsBackup(s.GetExtraSpecs()) }
+
 // replicaRow is a replica with the states that the pages show for it.
 type replicaRow struct {
 	*tarnv1.Replica
@@ -102,6 +106,9 @@ func (v *visit) shareRow(s *tarnv1.Share, replicas []*tarnv1.Replica) *shareRow 
 	switch {
 	case row.Owner == nil:
 		row.Copied, row.Loses = unknownMark, "unknown"
+	case len(copies) > 0 && row.IsBackup():
+		row.Worst = copies[len(copies)-1]
+		row.Copied, row.Loses = row.Worst.State, "(a backup never fails over)"
 	case len(copies) > 0:
 		row.Worst = copies[len(copies)-1]
 		row.Copied, row.Loses = row.Worst.State, v.failoverLoss(row, copies)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -140,16 +141,28 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 		return nil, refused("%s on %s is the share %s, without the datasets below it", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("unmanage its copies and then the share, and repeat the command: nothing is sent again")
 	}
-	if err == nil && r.req.GetBackup() && !extraspec.IsBackup(s.GetExtraSpecs()) {
-		return nil, refused("%s on %s is the share %s, which is no backup", r.req.GetDataset(), r.from.GetName(), s.GetId()).
-			next("leave --backup out, or unmanage its copies and then the share, and repeat the command")
+	if err == nil {
+		err = r.checkKind(s)
 	}
-	r.req.Backup = r.req.GetBackup() || extraspec.IsBackup(s.GetExtraSpecs())
 	if r.resume(s); err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
 		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
 	}
 	return s, err
+}
+
+// checkKind refuses to go on with the dataset's share if that is not of the kind that the request asks for.
+func (r *replication) checkKind(s *tarnv1.Share) error {
+	is := r.req.GetDataset() + " on " + r.from.GetName() + " is"
+	switch backup := extraspec.IsBackup(s.GetExtraSpecs()); {
+	case backup && s.GetMemberName() != "":
+		return refused("%s a member of a backup", is).next("`zfs set tarn:exclude=on %s` takes it out; then repeat the command", display.ShellWord(r.req.GetDataset()))
+	case backup && !r.req.GetBackup():
+		return refused("%s the backup %s", is, s.GetId()).next("add --backup to give it a copy; for a share that moves, unmanage its copies and then the backup")
+	case !backup && r.req.GetBackup():
+		return refused("%s the share %s, which is no backup", is, s.GetId()).next("leave --backup out, or unmanage its copies and then the share")
+	}
+	return nil
 }
 
 // resume fills the request's gaps from that of an interrupted call for the same target.

@@ -138,7 +138,9 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 		r.req.Into = path.Join(r.pool, r.from.GetName())
 		return r.placeCopy(ctx, ask, plan)
 	}
-	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" {
+	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" && plan.GetPreview().GetFinding().GetTree().GetFitsBackup() {
+		return refused("%s: %s", r.to.GetName(), obstacle).next("some datasets of the tree fit only into a backup, which is never promoted: --backup makes that. Or: %s", otherPlace)
+	} else if obstacle != "" {
 		return refused("%s: %s", r.to.GetName(), obstacle).next("%s", otherPlace)
 	}
 	if p.GetCopy().GetContainer() { // the members' copies may exist

@@ -246,3 +246,8 @@ func PromotionStep(kind tarnv1.PromotionStepKind) string {
 	}
 	return Enum(kind)
 }
+
+// LostSource returns the steps that end the backup with this id after the loss of its source.
+func LostSource(id string) string {
+	return "first get its data with `tarn recover " + id + " --from HOST`. Then delete or unmanage its copies, and run `tarn share delete " + id + " --force`"
+}

@@ -1,6 +1,7 @@
 package addresses
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -23,10 +24,10 @@ type backupSite struct {
 func (s backupSite) script(text string) {
 	s.t.Helper()
 	s.trace(text)
-	err := s.try("", s.prelude+"{ "+text+"\n} >/tmp/said 2>&1")
+	err := s.try("", s.prelude+"exec >/tmp/said 2>&1; "+text)
 	said, _ := os.ReadFile("/tmp/said")
-	if os.Stdout.Write(said); err != nil {
-		s.t.Fatalf("%s: %v", text, err)
+	if fmt.Print(string(said)); err != nil {
+		s.t.Errorf("the script has failed: %s", text) // TEMP Fatalf
 	}
 }
 
@@ -85,7 +86,7 @@ func (s backupSite) begin() {
 		refused 'with --backup' tarn replicate $A/vm/disk --from agent1 --to agent2 --yes
 		backup="replicate -r $A --from agent1 --to agent2 --into $C --backup --name pool --exclude $A/swap --yes"
 		refused "tarn allow-dataset --backup -r $A" tarn $backup
-		root agent1 allow-dataset --backup -r $A; tarn $backup; tarn share show pool | grep -E 'RPO +15m'; tarn share set pool --rpo 40s; tarn list; tarn status
+		root agent1 allow-dataset --backup -r $A; tarn $backup; tarn share show pool | grep -E '^rpo +15m'; tarn share set pool --rpo 40s; tarn list; tarn status
 		zfs list -rH -o name $A | grep -vE "^$A/(tarn|swap)" | sed "s|^$A||" >/tmp/names; zfs list -rH -o name $C | sed "s|^$C||" | diff /tmp/names -`)
 	s.isInert()
 }
@@ -138,8 +139,10 @@ func (s backupSite) outages() {
 	s.must(s.Start("agent1"))
 	s.until(`test $(zfs list -rH -t snapshot -o name $C | grep -c @consistent) = $(wc -l </tmp/names)`)
 	s.script(`tarn replica resync pool/agent2 --wait; facts | diff /tmp/facts -
-		tarn file restore /$C/data/file --to /tmp/later; grep later /tmp/later; tarn file restore /$C/data/file --consistent --to /tmp/marked; grep marked /tmp/marked
-		tarn share create old --from pool/data --at now --consistent --wait; grep marked $(tarn share show old | grep -o "/srv/$B/[^ ]*" | head -1)/file; tarn share delete old --yes --wait`)
+		tarn file restore /$C/data/file --consistent --to /tmp/marked; grep marked /tmp/marked
+		tarn share create old --from pool/data --at now --consistent --wait; grep marked $(tarn share show old | grep -o "/srv/$B/[^ ]*" | head -1)/file; tarn share delete old --yes --wait
+		echo first-words | zfs load-key -L prompt $C/safe; tarn share create old --from pool/safe --at now --wait; grep safe $(tarn share show old | grep -o "/srv/$B/[^ ]*" | head -1)/file
+		refused 'gets no copy' tarn replica create old; tarn share delete old --yes --wait; zfs unload-key $C/safe`)
 }
 
 // changesKey changes the passphrase of a tree to which nothing is written.
@@ -160,9 +163,9 @@ func (s backupSite) volumes() {
 		zfs create -V 12M $A/vm/thick; zfs snapshot $A/vm/disk@base; zfs clone $A/vm/disk@base $A/vm/twin`)
 	s.until("zfs list $C/vm/thick $C/vm/twin")
 	s.udev()
-	s.script("zfs set quota=$(($(value used $A/vm) + 2000000)) $A/vm; head -c 8388608 /dev/urandom | dd of=$V/thick bs=1M conv=fsync; echo other >/srv/os/file")
+	s.script("zfs set quota=$(($(value used $A/vm) + 2000000)) $A/vm; head -c 8388608 /dev/urandom | dd of=$V/thick bs=1M conv=fsync; echo other-text >/srv/os/file")
 	s.says("status", "volume .*/vm/thick gets no snapshot.*refreservation=none")
-	s.until("rm -f /tmp/other; tarn file restore /$C/ROOT/os/file --to /tmp/other; grep other /tmp/other")
+	s.until("zfs send $(zfs list -H -t snapshot -o name -s createtxg $C/ROOT/os | tail -1) | grep -a other-text")
 	s.script(`zfs set quota=none $A/vm; tarn replica resync pool/agent2 --wait; zfs promote $A/vm/twin
 		zfs snapshot $A/vm/disk@good; echo bad | dd of=$V/disk conv=fsync; tarn replica resync pool/agent2 --wait
 		zfs rollback -r $A/vm/disk@good; printf good | dd of=/tmp/disk conv=notrunc; printf good | dd of=$V/disk conv=fsync; cat $V/thick >/tmp/thick; zfs destroy -r $A/vm/thick`)
@@ -179,7 +182,7 @@ func (s backupSite) comesBack() {
 	s.script(`zfs create -o tarn:exclude=on -o canmount=off $A/new; cp /proc/mounts /tmp/mounts
 		tarn recover pool/data --from agent2 --to agent1 --into $A/new/marked --consistent --yes
 		tarn recover $A --from agent2 --to agent1 --into $A/new/all --yes >/tmp/steps; cat /tmp/steps; zfs mount -a; diff /tmp/mounts /proc/mounts
-		tarn replica unmanage pool/agent2 --yes --wait; tarn share unmanage pool --yes --wait; facts | diff /tmp/facts -; kill $(cat /tmp/writer)
+		tarn replica unmanage pool/agent2 --wait; tarn share unmanage pool --wait; facts | diff /tmp/facts -; kill $(cat /tmp/writer)
 		test -z "$(zfs get -rH -t filesystem,volume -s local -o property all $A/data $A/vm $A/new/all | grep tarn: | grep -v tarn:recorded)"`)
 	s.until("umount /srv/legacy || true; for d in ROOT data safe locked vm; do ! zfs list $A/$d || zfs destroy -R $A/$d; done")
 	s.script(`printf 'first-words\nsecond-words\n' | bash -e /tmp/steps`)

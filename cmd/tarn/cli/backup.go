@@ -26,8 +26,8 @@ func (c *replicateCmd) printBackupPlan(w io.Writer, req *tarnv1.ReplicateDataset
 		printTreePlan(w, found.GetTree())
 		fmt.Fprintln(w, "  leave out swap, Docker's layers and roots that are rolled back at boot: --exclude PATTERN, or `zfs set tarn:exclude=on DATASET`")
 	}
-	if n := int(found.GetVolumeCount()); n > 0 {
-		fmt.Fprintf(w, "  it has %s. A thick one needs the room for its data once more\n", command.Plural(n, "volume"))
+	if found.GetVolumeCount() > 0 {
+		fmt.Fprintln(w, "  each snapshot of a thick volume needs the room for its data once more")
 	}
 	fmt.Fprintln(w, "  Proxmox refuses to roll a guest back while its disks have later snapshots, such as tarn's")
 	if found.GetEncrypted() || slices.ContainsFunc(found.GetTree().GetFound(), (*tarnv1.TreeDataset).GetEncrypted) {
@@ -50,7 +50,10 @@ func isHarmless(name string) bool {
 // steps returns the arguments of the zfs commands that replace a copy's settings by either the harmless properties or the others.
 func (all arrival) steps(harmless bool) (steps [][]string) {
 	names, having := all.names(), map[string][]string{}
-	resets := map[bool][]string{true: {zfs.PropReadOnly, zfs.PropSetuid, zfs.PropDevices}, false: {zfs.PropMountpoint}}[harmless]
+	resets := []string{zfs.PropMountpoint, zfs.PropShareNFS, zfs.PropShareSMB, zfs.PropSystemdIgnore}
+	if harmless {
+		resets = []string{zfs.PropReadOnly, zfs.PropSetuid, zfs.PropDevices}
+	}
 	for _, dataset := range names {
 		values := map[string]string{zfs.PropCanMount: "on"}
 		if all[dataset].GetVolume() {
@@ -60,6 +63,9 @@ func (all arrival) steps(harmless bool) (steps [][]string) {
 		}
 		maps.Copy(values, all[dataset].GetProperties())
 		for name, value := range values {
+			if value == "0" && strings.HasSuffix(name, zfs.PropQuota) { // zfs set wants a word
+				value = "none"
+			}
 			if isHarmless(name) == harmless && zfs.IsRecorded(name, value) && zfs.ValidateDataset(dataset) == nil {
 				having[name+"="+value] = append(having[name+"="+value], dataset)
 			}

@@ -25,6 +25,10 @@ func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarn
 		if err != nil {
 			return err
 		}
+		if extraspec.IsBackup(t.record.GetExtraSpecs()) {
+			lines = append(lines, "  the record of the backup "+cmp.Or(t.record.GetName(), t.record.GetId())+"; a source keeps its datasets")
+			continue
+		}
 		lines = append(lines, fmt.Sprintf("  share %s: %s, %s used", cmp.Or(t.record.GetName(), t.record.GetId()), shareSizeText(t.record), used))
 	}
 	return a.Confirm(ctx, yes, "This destroys for good:\n%s", command.PrintableLines(strings.Join(lines, "\n")))

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -13,6 +14,8 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/controlplane/workflow"
+	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -161,6 +164,11 @@ func (c *hostRemove) deleteLostReplicas(ctx context.Context, a *app, id string) 
 func (c *hostRemove) confirmLost(ctx context.Context, a *app, replicas []*tarnv1.Replica) error {
 	if err := c.checkNoMembers(ctx, a, replicas); err != nil {
 		return err
+	}
+	for _, r := range slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return !isActive(r) || r.GetManagedFrom() == "" }) {
+		if s, _ := a.share(ctx, r.GetShareId()); extraspec.IsBackup(s.GetExtraSpecs()) {
+			return fail(exitRefused, "host %s is down, and is the source of a backup", c.Host).next("%s", display.LostSource(cmp.Or(s.GetGroupId(), s.GetId())))
+		}
 	}
 	what := command.Plural(len(replicas), "replica")
 	switch {

@@ -287,7 +287,9 @@ func (a *app) awaitRecovery(ctx context.Context, timeout time.Duration, plan *ta
 			continue
 		}
 		var heir *tarnv1.Replica
-		a.SetPending("the shares come back all the same", "the same command goes on waiting")
+		if a.SetPending("the shares come back all the same", "the same command goes on waiting"); len(s.GetRecorded()) > 0 {
+			a.SetPending("the datasets come back all the same", "`tarn list` has them until they have arrived; then repeat the command with --dry-run for the last steps")
+		}
 		err := a.await(ctx, waitFlags{Timeout: timeout}, fmt.Sprintf("share %q", s.GetName()), func(ctx context.Context) (p progress, err error) {
 			if heir, p, err = a.recoveryProgress(ctx, s.GetShareId()); len(s.GetRecorded()) > 0 && connect.CodeOf(err) == connect.CodeNotFound {
 				return progress{done: true, text: "has arrived"}, nil

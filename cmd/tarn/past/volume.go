@@ -59,7 +59,7 @@ func findVolume(ctx context.Context, name string) (*zfs.Host, zfs.Dataset, error
 	fit := slices.DeleteFunc(slices.Clone(all), func(d zfs.Dataset) bool { return !d.Volume || d.Name != name })
 	if len(fit) == 0 {
 		fit = slices.DeleteFunc(all, func(d zfs.Dataset) bool {
-			return !d.Volume || properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name != name
+			return !d.Volume || d.Local(naming.MarkInert) == "" || properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name != name
 		})
 	}
 	var names []string

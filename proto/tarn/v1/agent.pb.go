@@ -2775,8 +2775,9 @@ type ManageQuestion struct {
 	Tree *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
 	// The policy for ManageFinding.expiring_snapshots.
 	Keep *KeepPolicy `protobuf:"bytes,350,opt,name=keep,proto3" json:"keep,omitempty"`
-	// The share is a backup. offsite means that it is to get a copy on an off-site host.
-	Backup        bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
+	// The share is a backup.
+	Backup bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Only answer whether the source of a backup may get a copy on an off-site host.
 	Offsite       bool `protobuf:"varint,431,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
