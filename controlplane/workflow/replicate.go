@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/client"
-	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -155,8 +154,6 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 func (r *replication) checkKind(s *tarnv1.Share) error {
 	is := r.req.GetDataset() + " on " + r.from.GetName() + " is"
 	switch backup := extraspec.IsBackup(s.GetExtraSpecs()); {
-	case backup && s.GetMemberName() != "":
-		return refused("%s a member of a backup", is).next("`zfs set tarn:exclude=on %s` takes it out; then repeat the command", display.ShellWord(r.req.GetDataset()))
 	case backup && !r.req.GetBackup():
 		return refused("%s the backup %s", is, s.GetId()).next("add --backup to give it a copy; for a share that moves, unmanage its copies and then the backup")
 	case !backup && r.req.GetBackup():

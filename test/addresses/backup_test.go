@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -27,14 +28,19 @@ func (s backupSite) script(text string) {
 	err := s.try("", s.prelude+"exec >/tmp/said 2>&1; "+text)
 	said, _ := os.ReadFile("/tmp/said")
 	if fmt.Print(string(said)); err != nil {
-		s.t.Errorf("the script has failed: %s", text) // TEMP Fatalf
+		s.t.Fatalf("the script has failed: %s", text)
 	}
 }
 
+// until repeats a script for five minutes, since an idle source reads its key only now and then.
 func (s backupSite) until(text string) {
 	s.t.Helper()
 	s.trace("until " + text)
-	s.eventually(func() error { return s.try("", s.prelude+"sleep 2; "+text) })
+	err := s.try("", s.prelude+text)
+	for tick, end := time.Tick(3*time.Second), time.Now().Add(5*time.Minute); err != nil && (<-tick).Before(end); {
+		err = s.try("", s.prelude+text)
+	}
+	s.must(err)
 }
 
 // udev makes the links to the devices of volumes, and returns the volumes.
@@ -86,7 +92,7 @@ func (s backupSite) begin() {
 		refused 'with --backup' tarn replicate $A/vm/disk --from agent1 --to agent2 --yes
 		backup="replicate -r $A --from agent1 --to agent2 --into $C --backup --name pool --exclude $A/swap --yes"
 		refused "tarn allow-dataset --backup -r $A" tarn $backup
-		root agent1 allow-dataset --backup -r $A; tarn $backup; tarn share show pool | grep -E '^rpo +15m'; tarn share set pool --rpo 40s; tarn list; tarn status
+		root agent1 allow-dataset --backup -r $A; tarn $backup; tarn share show pool | grep -E '^rpo +15m'; tarn -q share set pool --rpo 40s; tarn list; tarn status
 		zfs list -rH -o name $A | grep -vE "^$A/(tarn|swap)" | sed "s|^$A||" >/tmp/names; zfs list -rH -o name $C | sed "s|^$C||" | diff /tmp/names -`)
 	s.isInert()
 }
@@ -138,10 +144,10 @@ func (s backupSite) outages() {
 	s.sh("", "ip link set agent1-% up")
 	s.must(s.Start("agent1"))
 	s.until(`test $(zfs list -rH -t snapshot -o name $C | grep -c @consistent) = $(wc -l </tmp/names)`)
-	s.script(`tarn replica resync pool/agent2 --wait; facts | diff /tmp/facts -
+	s.script(`tarn -q replica resync pool/agent2 --wait; facts | diff /tmp/facts -
 		tarn file restore /$C/data/file --consistent --to /tmp/marked; grep marked /tmp/marked
-		tarn share create old --from pool/data --at now --consistent --wait; grep marked $(tarn share show old | grep -o "/srv/$B/[^ ]*" | head -1)/file; tarn share delete old --yes --wait
-		echo first-words | zfs load-key -L prompt $C/safe; tarn share create old --from pool/safe --at now --wait; grep safe $(tarn share show old | grep -o "/srv/$B/[^ ]*" | head -1)/file
+		tarn -q share create old --from pool/data --at now --consistent --wait; grep marked $(tarn share show old | grep -o "/srv/$B/[^ ]*" | head -1)/file; tarn share delete old --yes --wait
+		echo first-words | zfs load-key -L prompt $C/safe; tarn -q share create old --from pool/safe --at now --wait; grep safe $(tarn share show old | grep -o "/srv/$B/[^ ]*" | head -1)/file
 		refused 'gets no copy' tarn replica create old; tarn share delete old --yes --wait; zfs unload-key $C/safe`)
 }
 
@@ -157,7 +163,7 @@ func (s backupSite) volumes() {
 		setsid sh -c "exec 3<>$V/disk; cat /tmp/disk >&3; touch /tmp/written; exec sleep 9999" >/dev/null 2>&1 </dev/null & echo $! >/tmp/guest
 		until [ -e /tmp/written ]; do sleep 0.2; done`)
 	s.until(`test $(value volsize $C/vm/disk) = 6291456; test $(value referenced $C/vm/disk) -gt 6291456`)
-	s.script(`tarn replica resync pool/agent2 --wait; tarn file device $C/vm/disk`)
+	s.script(`tarn -q replica resync pool/agent2 --wait; tarn file device $C/vm/disk`)
 	s.udev()
 	s.script(`cmp /tmp/disk /dev/zvol/$B/tarn-device-*; zfs destroy $(zfs list -H -o name | grep tarn-device); kill $(cat /tmp/guest)
 		zfs create -V 12M $A/vm/thick; zfs snapshot $A/vm/disk@base; zfs clone $A/vm/disk@base $A/vm/twin`)
@@ -166,11 +172,11 @@ func (s backupSite) volumes() {
 	s.script("zfs set quota=$(($(value used $A/vm) + 2000000)) $A/vm; head -c 8388608 /dev/urandom | dd of=$V/thick bs=1M conv=fsync; echo other-text >/srv/os/file")
 	s.says("status", "volume .*/vm/thick gets no snapshot.*refreservation=none")
 	s.until("zfs send $(zfs list -H -t snapshot -o name -s createtxg $C/ROOT/os | tail -1) | grep -a other-text")
-	s.script(`zfs set quota=none $A/vm; tarn replica resync pool/agent2 --wait; zfs promote $A/vm/twin
-		zfs snapshot $A/vm/disk@good; echo bad | dd of=$V/disk conv=fsync; tarn replica resync pool/agent2 --wait
+	s.script(`zfs set quota=none $A/vm; tarn -q replica resync pool/agent2 --wait; zfs promote $A/vm/twin
+		zfs snapshot $A/vm/disk@good; echo bad | dd of=$V/disk conv=fsync; tarn -q replica resync pool/agent2 --wait
 		zfs rollback -r $A/vm/disk@good; printf good | dd of=/tmp/disk conv=notrunc; printf good | dd of=$V/disk conv=fsync; cat $V/thick >/tmp/thick; zfs destroy -r $A/vm/thick`)
 	s.until("! zfs list $C/vm/thick")
-	s.script("tarn replica resync pool/agent2 --wait; tarn recover $A/vm/thick --from agent2 --to agent1 --into $A/thick --yes >/tmp/steps; cat /tmp/steps; bash -e /tmp/steps")
+	s.script("tarn -q replica resync pool/agent2 --wait; tarn recover $A/vm/thick --from agent2 --to agent1 --into $A/thick --yes >/tmp/steps; cat /tmp/steps; bash -e /tmp/steps")
 	s.until("test $(ls /dev/zd* | wc -l) = 4")
 	s.udev()
 	s.script("cmp /tmp/thick /dev/zvol/$A/thick; zfs set tarn:exclude=on $A/thick; facts | diff /tmp/facts -")

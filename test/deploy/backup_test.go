@@ -13,7 +13,7 @@ func backupOfAPool(s *site) {
 	s1.refuses(backup+"box", "--with-keys")
 	s.says(s1.sh(backup+"s1#usb"), "the copy usb/tank is never mounted")
 	s1.refuses(backup+"box", "--with-keys")
-	s1.refuses("tarn replicate tank/data --to box", "a member of a backup")
+	s1.refuses("tarn replicate tank/data --to box", "in a backup already")
 	s1.sh(backup + "box --with-keys")
 
 	s1.sh("systemctl stop tarn-agent tarn-controlplane; tarn mark tank; echo later >/tank/data/file; zfs create tank/new; systemctl start tarn-controlplane tarn-agent")
