@@ -1,8 +1,8 @@
 package addresses
 
 import (
-	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -21,14 +21,18 @@ type backupSite struct {
 	pool, prelude string
 }
 
-// script runs a script, and logs its output.
+// script runs a script, and shows its output as it comes.
 func (s backupSite) script(text string) {
 	s.t.Helper()
 	s.trace(text)
-	err := s.try("", s.prelude+"exec >/tmp/said 2>&1; "+text)
-	said, _ := os.ReadFile("/tmp/said")
-	if fmt.Print(string(said)); err != nil {
-		s.t.Fatalf("the script has failed: %s", text)
+	run := func(text string) error {
+		cmd := exec.Command("sh", "-ec", s.prelude+text)
+		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stdout
+		return cmd.Run()
+	}
+	if err := run(text); err != nil {
+		_ = run("grep -h 'level=WARN' " + s.Dir() + "/logs/agent*.log | tail -n 20; tarn status") // only for the log
+		s.t.Fatalf("%v: %s", err, text)
 	}
 }
 
@@ -187,7 +191,7 @@ func (s backupSite) volumes() {
 func (s backupSite) comesBack() {
 	s.script(`zfs create -o tarn:exclude=on -o canmount=off $A/new; cp /proc/mounts /tmp/mounts
 		tarn recover pool/data --from agent2 --to agent1 --into $A/new/marked --consistent --yes
-		tarn recover $A --from agent2 --to agent1 --into $A/new/all --yes >/tmp/steps; cat /tmp/steps; zfs mount -a; diff /tmp/mounts /proc/mounts
+		tarn recover $A --from agent2 --to agent1 --into $A/new/all --yes --timeout 2m >/tmp/steps; cat /tmp/steps; zfs mount -a; diff /tmp/mounts /proc/mounts
 		tarn replica unmanage pool/agent2 --wait; tarn share unmanage pool --wait; facts | diff /tmp/facts -; kill $(cat /tmp/writer)
 		test -z "$(zfs get -rH -t filesystem,volume -s local -o property all $A/data $A/vm $A/new/all | grep tarn: | grep -v tarn:recorded)"`)
 	s.until("umount /srv/legacy || true; for d in ROOT data safe locked vm; do ! zfs list $A/$d || zfs destroy -R $A/$d; done")
