@@ -19,8 +19,12 @@ import (
 	"tarn/zfs"
 )
 
-// lendEvery is the interval at which a lender looks for new states of its dataset.
-const lendEvery = 5 * time.Second
+// lendEvery is the shortest interval at which a lender looks for new states of its dataset. It also rests lendRest times as
+// long as that took, so that the lenders of a tree leave a slow pool to its transfers.
+const (
+	lendEvery = 5 * time.Second
+	lendRest  = 20
+)
 
 // lender is the driver of a replica that stands for the copy of another share (Offsite.lent_guid). It lets the new
 // owner of a recovery pull from that dataset, and changes nothing in it.
@@ -65,12 +69,13 @@ func (l *lender) Run(ctx context.Context) error {
 	a, _ := l.current()
 	defer l.board.Withdraw(a.GetReplicaId())
 	for {
+		begun := time.Now()
 		l.look(ctx)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-l.wake:
-		case <-time.After(lendEvery):
+		case <-time.After(min(max(lendEvery, lendRest*time.Since(begun)), 2*time.Minute)):
 		}
 	}
 }

@@ -128,6 +128,9 @@ func AllowBackup(cfg Config, dataset string, tree, withKeys bool) (takeBack func
 	return takeBack, err
 }
 
+// ForgetBackups ends the agent's rights to all sources of backups. It requires root, and a helper that is stopped.
+func ForgetBackups(cfg Config) error { return place.ForgetSources(cfg.rootDir()) }
+
 // HandNewTree is AllowDataset for a tree that a recovery makes. Root has to allow a directory of the system by itself.
 func HandNewTree(cfg Config, dataset, dir string) error {
 	if cfg.Helper.Socket == "" || place.Handed(cfg.rootDir(), dataset, true) || place.IsSystemPath(dir) {

@@ -249,6 +249,9 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 			found.Obstacle, err = why.Error(), nil
 		}
 	}
+	if err == nil && q.GetSecondary() && q.GetBackup() && found.GetObstacle() == "" && root.Name != "" {
+		found.Obstacle, err = e.inheritedKeyIn(ctx, root.Name)
+	}
 	if err != nil || q.GetSecondary() {
 		return found, err
 	}
@@ -258,6 +261,16 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 		found.Tree, _, err = e.trees.survey(ctx, in, false)
 	}
 	return found, err
+}
+
+// inheritedKeyIn returns the obstacle of an existing copy in which a dataset inherits its key, or "". After a change of the
+// passphrase, a raw stream into its encryption root would leave it unmountable.
+func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, error) {
+	all, err := e.storage.Datasets(ctx, root)
+	if i := slices.IndexFunc(all, func(d zfs.Dataset) bool { return d.Encrypted && d.EncryptionRoot != d.Name }); i >= 0 {
+		return "dataset " + all[i].Name + " inherits the key of " + all[i].EncryptionRoot + ": give it and all others like it keys of their own first (zfs change-key)", nil
+	}
+	return "", err
 }
 
 // awaitGroup implements replicate.Config.AwaitGroup. The programs that are bound to a group stop first. A container

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,5 +50,10 @@ func TestABackupOfAPoolNeverMoves(t *testing.T) {
 	inside := managed("home", "dr", 1)
 	inside.Share.InPlace, inside.Share.Tree = true, &tarnv1.Tree{}
 	n.do(inside)
+	n.do(&raftv1.DeleteReplica{Id: "copy", Force: true})
+	n.do(&raftv1.DeleteShare{Id: "pool", Force: true})
+	if orders := slices.Collect(n.f.View().RemovalsOn("h1")); len(orders) != 1 || !orders[0].GetSource() {
+		t.Errorf("the orders for the source are %v", orders)
+	}
 	checkInvariants(t, n.f.View())
 }

@@ -56,7 +56,7 @@ func (tx *txn) orderRemoval(r *tarnv1.Replica) {
 	}
 	tx.putRemoval(&tarnv1.PurgeOrder{
 		HostId: r.GetHostId(), Pool: r.GetPool(), ShareId: r.GetShareId(), ReplicaId: r.GetId(), Epoch: s.GetFencing().GetEpoch(),
-		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: "deleted by force", KeepUnsent: true, Dataset: r.GetDataset(),
+		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: "deleted by force", KeepUnsent: true, Dataset: r.GetDataset(), Source: IsSource(s, r),
 	})
 }
 

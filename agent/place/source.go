@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"tarn/agent/naming"
 	"tarn/internal/display"
@@ -39,6 +41,17 @@ func SetConsent(dir, dataset string, tree bool, c Consent) (former Consent, err 
 		return "", err
 	}
 	return Consent(allowed[consentKey(dataset, tree)]), setAllowed(dir, consentKey(dataset, tree), string(c))
+}
+
+// ForgetSources removes the records of all sources from dir, and root's consents to backups.
+func ForgetSources(dir string) error {
+	allowed, err := load[string](filepath.Join(dir, allowedFile))
+	for key := range allowed {
+		if strings.HasSuffix(key, "@") {
+			err = cmp.Or(err, setAllowed(dir, key, ""))
+		}
+	}
+	return errors.Join(err, os.RemoveAll(filepath.Join(dir, sourcesFile)))
 }
 
 // consent returns the widest consent for a dataset or for a tree that contains it. With tree only the latter counts.
@@ -107,6 +120,7 @@ func allowCommand(p Place, flags string) string {
 }
 
 func (s *Store) claimSource(ctx context.Context, p Place) error {
+	p.Tree = cmp.Or(p.Tree, s.sources.Load().byReplica[p.Replica].Tree) // an order to remove it names no tree
 	d, err := s.examineSource(ctx, p)
 	if err != nil {
 		return err

@@ -182,7 +182,8 @@ func belowReserve(pool space, list []zfs.Dataset, replicas []Shedder) map[string
 	for _, x := range replicas {
 		active, _ := x.Limits()
 		names := append(inventory.Parents(x.Dataset()), x.Dataset())
-		if !slices.ContainsFunc(names, func(name string) bool { return listed[name].Available >= pool.reserve }) { // else it has a reservation
+		// The reservation of a volume is not for its snapshots.
+		if reserves := func(name string) bool { return listed[name].Available >= pool.reserve && !listed[name].Volume }; !slices.ContainsFunc(names, reserves) {
 			names = append(names, "")
 		}
 		for _, name := range names {

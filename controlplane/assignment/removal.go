@@ -9,8 +9,9 @@ import (
 // longer in the state. It never includes a replica that is in the state.
 func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 	var out []*tarnv1.Assignment
+	host, _ := view.Host(hostID)
 	for o := range view.RemovalsOn(hostID) {
-		if _, exists := view.Replica(o.GetReplicaId()); exists {
+		if _, exists := view.Replica(o.GetReplicaId()); exists || o.GetSource() && !raftfsm.KeepsBackups(host) {
 			continue
 		}
 		share, _ := view.Share(o.GetShareId())
@@ -18,6 +19,9 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 			ReplicaId: o.GetReplicaId(), ShareId: o.GetShareId(), Pool: o.GetPool(), Role: tarnv1.Role_ROLE_DELETING, Dataset: o.GetDataset(),
 			Epoch: o.GetEpoch(), Established: true, KeepUnsent: o.GetKeepUnsent(), SetAside: o.GetKeepUnsent() && raftfsm.Mirrored(share),
 		})
+		if o.GetSource() {
+			out[len(out)-1].Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
+		}
 	}
 	return out
 }

@@ -44,8 +44,8 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 	defer cancel()
 	meter := newMeter(a, what)
 	defer meter.end()
-	tick := time.Tick(pollEvery)
 	for {
+		begun := time.Now()
 		p, err := look(ctx)
 		switch {
 		case errors.Is(context.Cause(ctx), errTimeout):
@@ -65,7 +65,7 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 		}
 		select {
 		case <-ctx.Done():
-		case <-tick:
+		case <-time.After(min(max(pollEvery, 5*time.Since(begun)), 3*time.Second)): // slow answers mean a busy leader
 		}
 	}
 }

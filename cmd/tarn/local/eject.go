@@ -46,7 +46,8 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 // checkIdle refuses a pool that has an active replica.
 func (c *PoolEjectCmd) checkIdle(d *agent.Departure) error {
 	if served := d.Served(); len(served) > 0 {
-		return command.Fail(command.ExitRefused, "pool %s has the active replica of share %s", c.Pool, served[0]).Next("promote a copy on another pool first: `tarn replica list --share %s`", served[0])
+		return command.Fail(command.ExitRefused, "pool %s has the active replica of share %s", c.Pool, served[0]).
+			Next("promote a copy on another pool first, or unmanage the share if it is a backup: `tarn replica list --share %s`", served[0])
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 				return nil
 			})
 		}},
-		{"rename the configuration to *.left; `apt purge tarn` removes the rest", retireConfig},
+		{"rename the configuration to *.left; `apt purge tarn` removes the rest", d.retire},
 	})
 }
 
@@ -76,6 +76,16 @@ func followLateMoves(w io.Writer, d *agent.Departure, ended *tarnv1.LeaveRespons
 			fmt.Fprintf(w, "%s becomes a read-only copy, since its share has moved to another server after the plan was made\n", l.Name)
 		}
 	}
+}
+
+// retire ends root's consent to backups, and renames the configuration.
+func (d daemons) retire(ctx context.Context) error {
+	if d.agent != nil {
+		if err := agent.ForgetBackups(d.agent.Defaults()); err != nil {
+			return err
+		}
+	}
+	return retireConfig(ctx)
 }
 
 func (d daemons) removeExports(ctx context.Context) error {
@@ -204,12 +214,18 @@ func printRemains(w io.Writer, d *agent.Departure, bound []string) {
 
 // printEnding prints the fate of the shares that are active on this host.
 func printEnding(w io.Writer, d *agent.Departure, ending *tarnv1.LeaveResponse) {
-	if ending == nil && len(d.Served()) > 0 {
+	backups := map[string]bool{}
+	for _, l := range d.Datasets {
+		backups[l.ShareID()] = l.OfBackup()
+	}
+	if ending == nil && slices.ContainsFunc(d.Served(), func(id string) bool { return !backups[id] }) {
 		fmt.Fprintln(w, "no cluster can end this host's shares: if another server takes one over, both take writes, and what is written here stays here")
 	}
 	for _, s := range ending.GetShares() {
 		fmt.Fprintf(w, "share %s ends in the cluster", command.Printable(cmp.Or(s.GetName(), s.GetId())))
-		if s.GetCopyReplicaId() != "" {
+		if s.GetCopyReplicaId() != "" && backups[s.GetId()] {
+			fmt.Fprint(w, ", and its copies stay as they are; `tarn recover` can still bring them back")
+		} else if s.GetCopyReplicaId() != "" {
 			fmt.Fprintf(w, ", and its copies stay as they are, unmounted; to go on with it elsewhere, first run `tarn promote %s`", display.ShellWord(cmp.Or(s.GetName(), s.GetId())))
 		}
 		fmt.Fprintln(w)

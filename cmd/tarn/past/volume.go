@@ -42,10 +42,19 @@ func CloneVolume(ctx context.Context, volume, name string, at time.Time, marked 
 	if errors.Is(err, zfs.ErrExists) {
 		err = command.Fail(command.ExitRefused, "that state has the device %s already, which may have been written to", zfs.VolumeDevice(clone)).Next("use it, or remove it first: zfs destroy %s", clone)
 	}
-	for tries := 0; err == nil && tries < 100 && !exists(zfs.VolumeDevice(clone)); tries++ { // udev makes the link
-		err = loop.Sleep(ctx, 100*time.Millisecond)
+	if err == nil && exists("/run/udev") { // without udev there are no links
+		err = awaitLink(ctx, clone)
 	}
 	return clone, state, err
+}
+
+func awaitLink(ctx context.Context, clone string) (err error) {
+	for end := time.Now().Add(2 * time.Minute); err == nil && !exists(zfs.VolumeDevice(clone)); err = loop.Sleep(ctx, 200*time.Millisecond) {
+		if time.Now().After(end) {
+			return command.Fail(command.ExitUnavailable, "udev has not made the link %s", zfs.VolumeDevice(clone)).Next("`lsblk` shows the device; `zfs destroy %s` removes it", clone)
+		}
+	}
+	return err
 }
 
 func exists(path string) bool {

@@ -5941,7 +5941,9 @@ type PurgeOrder struct {
 	Pool  string `protobuf:"bytes,150,opt,name=pool,proto3" json:"pool,omitempty"`
 	Epoch uint64 `protobuf:"varint,151,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Keep the data if they may contain writes that no other replica has.
-	KeepUnsent    bool `protobuf:"varint,152,opt,name=keep_unsent,json=keepUnsent,proto3" json:"keep_unsent,omitempty"`
+	KeepUnsent bool `protobuf:"varint,152,opt,name=keep_unsent,json=keepUnsent,proto3" json:"keep_unsent,omitempty"`
+	// The replica was the source of a backup, and only loses its marks. An agent that knows no backups does not get the order.
+	Source        bool `protobuf:"varint,430,opt,name=source,proto3" json:"source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6056,6 +6058,13 @@ func (x *PurgeOrder) GetEpoch() uint64 {
 func (x *PurgeOrder) GetKeepUnsent() bool {
 	if x != nil {
 		return x.KeepUnsent
+	}
+	return false
+}
+
+func (x *PurgeOrder) GetSource() bool {
+	if x != nil {
+		return x.Source
 	}
 	return false
 }
@@ -11032,7 +11041,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05purge\x18+ \x01(\v2\x13.tarn.v1.PurgeOrderR\x05purge\x12&\n" +
 	"\x0eformer_dataset\x18\xe8\x02 \x01(\tR\rformerDataset\x121\n" +
 	"\x06reason\x18\xe9\x02 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x06reason\x12\x1a\n" +
-	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\"\xeb\x02\n" +
+	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\"\x84\x03\n" +
 	"\n" +
 	"PurgeOrder\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
@@ -11048,7 +11057,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04pool\x18\x96\x01 \x01(\tR\x04pool\x12\x15\n" +
 	"\x05epoch\x18\x97\x01 \x01(\x04R\x05epoch\x12 \n" +
 	"\vkeep_unsent\x18\x98\x01 \x01(\bR\n" +
-	"keepUnsent\"\xbf\x01\n" +
+	"keepUnsent\x12\x17\n" +
+	"\x06source\x18\xae\x03 \x01(\bR\x06source\"\xbf\x01\n" +
 	"\x0fDivergentDetail\x12*\n" +
 	"\x04copy\x18\x01 \x01(\v2\x16.tarn.v1.DivergentCopyR\x04copy\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x128\n" +
