@@ -21,7 +21,7 @@ import (
 )
 
 // `tarn mark` runs inside a database's lock or a guest's freeze, so it waits for neither the agent nor the control plane.
-// The agent and the command tell each other what they need through two files in the agent's data directory.
+// The agent and the command communicate through two files in the agent's data directory.
 
 const (
 	// namesFile has the names of the shares that are active on this host, by id. A group's share stands for its members.

@@ -109,7 +109,7 @@ func markedBy(d zfs.Dataset, mark, root string) string {
 	return MarksOf(d).Replica
 }
 
-// KindOf returns what a dataset is to a backup, by its marks.
+// KindOf returns whether a dataset is marked as the source or the copy of a backup, or "" for neither.
 func KindOf(d zfs.Dataset) place.Kind {
 	switch {
 	case d.Local(naming.MarkSource) != "":
@@ -120,7 +120,7 @@ func KindOf(d zfs.Dataset) place.Kind {
 	return ""
 }
 
-// AssignedKind returns what a replica is to a backup, by its assignment.
+// AssignedKind returns whether a replica is assigned as the source or the copy of a backup, or "" for neither.
 func AssignedKind(a *tarnv1.Assignment) place.Kind {
 	switch a.GetBackup() {
 	case tarnv1.BackupPart_BACKUP_PART_UNSPECIFIED:

@@ -23,7 +23,8 @@ import (
 // The source of a backup has rules of its own, none of which mounts, fences or sets anything but marks. Its copy follows
 // the rules of any secondary that is not readable, and needs no key.
 
-// kind returns what the replica is to a backup. The marks count, too, since an order to remove a replica has no kind.
+// kind returns whether the replica is the source or the copy of a backup. The marks count, too, since an order to
+// remove a replica has no kind.
 func (s *state) kind() place.Kind {
 	if kind := inventory.AssignedKind(s.a); kind != "" || s.f.ds == nil || !s.marked(s.f.marks) {
 		return kind

@@ -33,7 +33,7 @@ func TestObstaclesOfRealDatasets(t *testing.T) {
 		name, says string
 		make       func(t *testing.T) (undo func())
 	}{
-		{"a volume below", "a volume", func(t *testing.T) func() {
+		{"a volume below", home + "/disk", func(t *testing.T) func() {
 			needVolumes(t)
 			output(t, "zfs", "create", home)
 			output(t, "zfs", "create", "-V", "16M", home+"/disk")

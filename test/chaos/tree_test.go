@@ -145,8 +145,9 @@ func (r *treeRun) watchDaemons(ctx context.Context) {
 				stuck[host] = 0
 			} else if stuck[host]++; stuck[host] == 5 {
 				r.count("deadlocks of zfs-fuse", 1)
-				if _, err := r.reboot(ctx, host); err != nil {
-					r.report(err)
+				_, killErr := r.kill(ctx, host+"-zfs") // reboot spares the daemon
+				if _, err := r.reboot(ctx, host); killErr != nil || err != nil {
+					r.report(errors.Join(killErr, err))
 				}
 			}
 		}
