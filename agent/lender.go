@@ -69,13 +69,15 @@ func (l *lender) Run(ctx context.Context) error {
 	a, _ := l.current()
 	defer l.board.Withdraw(a.GetReplicaId())
 	for {
-		begun := time.Now()
-		l.look(ctx)
+		begun, rest := time.Now(), lendEvery
+		if l.look(ctx); l.Report().GetReady() {
+			rest = min(max(lendEvery, lendRest*time.Since(begun)), 2*time.Minute)
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-l.wake:
-		case <-time.After(min(max(lendEvery, lendRest*time.Since(begun)), 2*time.Minute)):
+		case <-time.After(rest):
 		}
 	}
 }

@@ -79,10 +79,12 @@ func (v *View) Tree(root string) []zfs.Dataset {
 	return append(v.between(root, root+"\x00"), v.Below(root)...)
 }
 
-// Child returns the name of the first dataset below one, or "".
+// Child returns the name of the first dataset below one, or "". An excluded volume does not count.
 func (v *View) Child(name string) string {
-	if below := v.Below(name); len(below) > 0 {
-		return below[0].Name
+	for _, d := range v.Below(name) {
+		if !d.Volume || !Excluded(d) {
+			return d.Name
+		}
 	}
 	return ""
 }

@@ -68,7 +68,7 @@ func (w *Worker) whyAside(ctx context.Context) string {
 
 // succeed gives the replica's new dataset the children and the local properties of the one that it replaces.
 func (w *Worker) succeed(ctx context.Context, aside string) error {
-	if err := w.home().Succeed(ctx, aside); err != nil { // the facts do not list volumes
+	if err := w.home().Succeed(ctx, aside); err != nil {
 		return fmt.Errorf("take children back: %w", err)
 	}
 	if err := w.home().CarryProperties(ctx, aside); err != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -109,6 +110,16 @@ func TestKeylessSecondaryFollows(t *testing.T) {
 	})
 	a.write("and more")
 	c.until("equal", inSync(a, b))
+}
+
+func TestASlowKeyCheckIsRare(t *testing.T) {
+	w, now := &Worker{}, time.Now()
+	w.cfg.Keys, w.s.a, w.s.f.ds = struct{ Keys }{}, &tarnv1.Assignment{Encrypted: true}, &zfs.Dataset{Encrypted: true, KeyLoaded: true}
+	for took, want := range map[time.Duration]time.Duration{time.Second: time.Minute, 30 * time.Second: 5 * time.Minute} {
+		if w.key.file = (keyFile{tried: now, took: took}); w.untilKeyTry(now) != want {
+			t.Errorf("a check of %s is repeated after %s, want %s", took, w.untilKeyTry(now), want)
+		}
+	}
 }
 
 // Both ways over promotions, the restarted host waiting for its key in between.

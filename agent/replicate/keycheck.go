@@ -16,8 +16,13 @@ import (
 // The key file is therefore verified periodically, because it must be correct at the host's next
 // start.
 
-// keyRetryEvery is the interval between checks of a correct key file while no stream arrives.
-const keyRetryEvery = time.Minute
+const (
+	// keyRetryEvery is the interval between checks of a correct key file while no stream arrives.
+	keyRetryEvery = time.Minute
+	// keyRest makes the interval at least this many times as long as the last check took. Checking a passphrase is
+	// slow on purpose, and the worker does nothing else meanwhile.
+	keyRest = 10
+)
 
 // keyWatch is the state of the checks of an encrypted dataset's key.
 type keyWatch struct {
@@ -29,6 +34,7 @@ type keyWatch struct {
 // keyFile is the result of the last check of the key file.
 type keyFile struct {
 	tried    time.Time
+	took     time.Duration
 	head     zfs.GUID  // the newest snapshot at that time
 	modified time.Time // of the file
 	missing  bool
@@ -47,7 +53,7 @@ func (w *Worker) untilKeyTry(now time.Time) time.Duration {
 	if w.key.file.missing || w.key.file.misfit != nil || w.s.following() && w.key.file.head != w.s.f.versions.Newest().GUID {
 		every = keyEvery
 	}
-	return max(0, every-now.Sub(w.key.file.tried))
+	return max(0, max(every, keyRest*w.key.file.took)-now.Sub(w.key.file.tried))
 }
 
 // tryKeyFile verifies the key file of a dataset whose key is loaded, if a check is due. A missing file
@@ -72,7 +78,8 @@ func (w *Worker) tryKeyFile(ctx context.Context) {
 	if w.key.file.missing = len(sources) == 0; w.key.file.missing {
 		return
 	}
-	if err := w.withKey(ctx, sources, w.cfg.Engine.CheckKey); sources[0] == zfs.OwnKeyLocation && zfs.KeyIsUnread(err) {
+	err := w.withKey(ctx, sources, w.cfg.Engine.CheckKey)
+	if w.key.file.took = time.Since(w.key.file.tried); sources[0] == zfs.OwnKeyLocation && zfs.KeyIsUnread(err) {
 		w.key.file.missing = true // such as on a stick that is plugged in only for a boot
 		return
 	} else if errors.Is(err, zfs.ErrKey) {

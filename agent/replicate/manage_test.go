@@ -286,7 +286,7 @@ func TestUnfit(t *testing.T) {
 	}{
 		{"fit", "", func(*state, *adoption.Candidate) {}},
 		{"volume", "no file system", func(_ *state, f *adoption.Candidate) { f.Volume = true }},
-		{"volume below", "a volume for one", func(_ *state, f *adoption.Candidate) { f.Below = "a volume" }},
+		{"volume below", "p/data/disk for one", func(_ *state, f *adoption.Candidate) { f.Below = "p/data/disk" }},
 		{"half received", "zfs receive -A", func(_ *state, f *adoption.Candidate) { f.ResumeToken = "t" }},
 		{"the base's parent", "adopt one that does not", func(_ *state, f *adoption.Candidate) { f.Name = "p/up" }},
 		{"encrypted", "tarn:encryption", func(_ *state, f *adoption.Candidate) { f.EncryptionRoot = "p/data" }},

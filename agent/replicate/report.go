@@ -303,7 +303,8 @@ func (w *Worker) childReport() *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, Retrying: true,
 		Message: fmt.Sprintf("dataset %s was made below the share's: no other replica gets what is in it, and while it is mounted some NFS servers cannot list the share. "+
-			"Take it out with `zfs rename %s %s`, then copy its files into the share, or make it a share of its own with `tarn share manage`", below, display.ShellWord(below), display.ShellWord(out)),
+			"Take it out with `zfs rename %s %s`, then copy its files into the share, or make it a share of its own with `tarn share manage`. "+
+			"A volume can only get a backup, or %s=on", below, display.ShellWord(below), display.ShellWord(out), naming.Exclude),
 	}
 }
 

@@ -201,8 +201,8 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 	case err != nil:
 		return err
 	case found.GetFitsBackup():
-		return refused("%s: it can become a backup, which is never promoted, reverted or served, but no share that moves: %s", r.from.GetName(), found.GetObstacle()).
-			next("repeat the command with --backup")
+		return refused("%s: as it is, the dataset can only become a backup, which is never promoted, reverted or served: %s", r.from.GetName(), found.GetObstacle()).
+			next("repeat the command with --backup; or remove that obstacle, for a share that moves")
 	case found.GetObstacle() != "":
 		return refused("%s: %s", r.from.GetName(), found.GetObstacle()).err
 	case p.GetCopy().GetObstacle() != "" && found.GetInPlace():

@@ -180,7 +180,7 @@ func (s backupSite) volumes() {
 		zfs snapshot $A/vm/disk@good; echo bad | dd of=$V/disk conv=fsync; tarn -q replica resync pool/agent2 --wait
 		zfs rollback -r $A/vm/disk@good; printf good | dd of=/tmp/disk conv=notrunc; printf good | dd of=$V/disk conv=fsync; cat $V/thick >/tmp/thick; zfs destroy -r $A/vm/thick`)
 	s.until("! zfs list $C/vm/thick")
-	s.script("tarn -q replica resync pool/agent2 --wait; tarn recover $A/vm/thick --from agent2 --to agent1 --into $A/thick --yes >/tmp/steps; cat /tmp/steps; bash -e /tmp/steps")
+	s.script("tarn -q replica resync pool/agent2 --wait; tarn recover $A/vm/thick --from agent2 --to agent1 --into $A/thick --yes --timeout 15m >/tmp/steps; cat /tmp/steps; bash -e /tmp/steps")
 	s.until("test $(ls /dev/zd* | wc -l) = 4")
 	s.udev()
 	s.script("cmp /tmp/thick /dev/zvol/$A/thick; zfs set tarn:exclude=on $A/thick; facts | diff /tmp/facts -")
@@ -190,8 +190,8 @@ func (s backupSite) volumes() {
 // comesBack recovers the tree beside its source, ends the backup, and puts the recovered datasets in the place of the originals.
 func (s backupSite) comesBack() {
 	s.script(`zfs create -o tarn:exclude=on -o canmount=off $A/new; cp /proc/mounts /tmp/mounts
-		tarn recover pool/data --from agent2 --to agent1 --into $A/new/marked --consistent --yes
-		tarn recover $A --from agent2 --to agent1 --into $A/new/all --yes --timeout 2m >/tmp/steps; cat /tmp/steps; zfs mount -a; diff /tmp/mounts /proc/mounts
+		tarn recover pool/data --from agent2 --to agent1 --into $A/new/marked --consistent --yes --timeout 15m
+		tarn recover $A --from agent2 --to agent1 --into $A/new/all --yes --timeout 15m >/tmp/steps; cat /tmp/steps; zfs mount -a; diff /tmp/mounts /proc/mounts
 		tarn replica unmanage pool/agent2 --wait; tarn share unmanage pool --wait; facts | diff /tmp/facts -; kill $(cat /tmp/writer)
 		test -z "$(zfs get -rH -t filesystem,volume -s local -o property all $A/data $A/vm $A/new/all | grep tarn: | grep -v tarn:recorded)"`)
 	s.until("umount /srv/legacy || true; for d in ROOT data safe locked vm; do ! zfs list $A/$d || zfs destroy -R $A/$d; done")

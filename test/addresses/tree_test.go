@@ -35,7 +35,7 @@ func TestKernelTree(t *testing.T) {
 		for d in ann ann/mail bob old; do zfs create $A/$d; echo $d >/srv/a/$d/file; done; zfs create -s -V 8M $A/disk
 		zfs create -o encryption=on -o keyformat=raw -o keylocation=file:///tmp/key $A/safe; echo safe >/srv/a/safe/file; zfs create $A/safe/heir`)
 	replicate := names.Replace("replicate -r $A --from agent1 --to agent2 --into $B/users --own-paths")
-	s.says(replicate+" --dry-run", "(?s)gets 5 members.*zfs change-key.*disk is a volume")
+	s.says(replicate+" --dry-run", "(?s)gets 5 members.*disk is a volume.*zfs change-key")
 	sh("zfs set tarn:exclude=on $A/disk $A/safe/heir")
 	s.tarn(replicate + " --yes")
 	sh("umask 77; cat /tmp/key >" + s.replica("users/safe", "agent2").GetObserved().GetKeyFile())

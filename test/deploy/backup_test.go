@@ -11,7 +11,7 @@ func backupOfAPool(s *site) {
 	box.types("tarn setup --join TOKEN --pool tank")
 	const backup = "tarn replicate -r tank --backup --to "
 	s1.refuses(backup+"box", "--with-keys")
-	s.says(s1.sh(backup+"s1#usb"), "the copy usb/tank is never mounted")
+	s.says(s1.types("tarn replicate -r rpool --to s2 --backup", "rpool", "tank", "s2", "s1#usb"), "the copy usb/tank is never mounted")
 	s1.refuses(backup+"box", "--with-keys")
 	s1.refuses("tarn replicate tank/data --to box", "in a backup already")
 	s1.sh(backup + "box --with-keys")

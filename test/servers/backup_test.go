@@ -12,7 +12,6 @@ const backups = "use/backups.md"
 // TestBackup backs up a pool with every kind of dataset, boots both servers, loses the source, and recovers it.
 func TestBackup(t *testing.T) {
 	s := newSite(t, false)
-	t.Setenv("LIMIT", "1200") // for the recovery, in which each zfs command takes seconds
 	const facts = "{ zfs get -rH -s local -t filesystem,volume -o name,property,value all rpool | grep -v -e tarn: -e ^rpool/tarn; grep ^rpool /proc/mounts | sort; }"
 	const sums = "cd /srv; md5sum os/file legacy/file ro/file safe/file safe/heir/file"
 	var want, disk string

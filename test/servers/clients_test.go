@@ -9,12 +9,14 @@ import (
 
 const twoServers = "start/two-servers.md"
 
-// datasets makes a plain export, a dataset for a share, and a tree whose member has a passphrase in a file.
-const datasets = `zfs create -o sharenfs=rw=@192.0.2.0/24 tank/plain; zfs create tank/home; zfs create tank/srv; echo correcthorse >/root/phrase
-	zfs create -o encryption=on -o keyformat=passphrase -o pbkdf2iters=100000 -o keylocation=file:///root/phrase tank/srv/ann
+// datasets makes a plain export, a dataset for a share, and a tree whose member has a key in a file. It is no
+// passphrase, whose derivation takes an emulated server half a minute.
+const datasets = `zfs create -o sharenfs=rw=@192.0.2.0/24 tank/plain; zfs create tank/home; zfs create tank/srv; ` + printKey + ` >/root/key
+	zfs create -o encryption=on -o keyformat=hex -o keylocation=file:///root/key tank/srv/ann
 	chmod 1777 /tank/plain /tank/home /tank/srv/ann`
 
 const (
+	printKey      = "printf '%064d\\n' 7"
 	replicateHome = "tarn replicate tank/home --to s2 --allow 192.0.2.0/24"
 	allowTree     = "tarn allow-dataset -r tank/srv /tank/srv"
 	replicateTree = "tarn replicate -r tank/srv --to s2 --allow 192.0.2.0/24"
@@ -31,8 +33,7 @@ func (s *site) giveAddresses() {
 // writePlain uses the plain export with NFSv4.2, on a machine that has no mount of a share. Those of one client wait together.
 const writePlain = "mount -t nfs -o vers=4.2 s1:/tank/plain /mnt; date >/mnt/from-s2; umount /mnt"
 
-// longerGrace gives an emulated server the time to boot before its clients have to have reclaimed their locks. It needs
-// half a minute for a passphrase alone.
+// longerGrace gives an emulated server the time to boot before its clients have to have reclaimed their locks.
 const longerGrace = `printf '[nfsd]\ngrace-time=200\n' >/etc/nfs.conf.d/grace.conf`
 
 func (s *site) writeAll() *writers { return s.write(plain, share, member, movingShare, movingMember) }
@@ -106,7 +107,7 @@ func (s *site) cutPower(m machine) {
 	s.do("on", string(m))
 }
 
-// latePoolAndKey boots without the pool. After its import a member waits for a passphrase that is typed.
+// latePoolAndKey boots without the pool. After its import a member waits for a key that is typed.
 func (s *site) latePoolAndKey() {
 	w := s.write(share, member, movingShare, movingMember)
 	s.sh(s1, "zfs set keylocation=prompt tank/srv/ann; zpool set cachefile=none tank")
@@ -117,7 +118,7 @@ func (s *site) latePoolAndKey() {
 	w.goOn("share-3", "share-address*") // the client has one NFSv4 state for the share and the member
 	s.until(s1, "tarn status | grep 'zfs load-key tank/srv/ann'")
 	w.wait("member*")
-	s.sh(s1, "zfs load-key tank/srv/ann </root/phrase")
+	s.sh(s1, "zfs load-key tank/srv/ann </root/key")
 	s.until(s1, "mountpoint /tank/srv/ann") // test/encryption has the time limit: here each zfs command takes seconds
 	w.endWithLocksOf(s1, movingShare)
 }
@@ -128,7 +129,7 @@ func (s *site) takeoverAfterShutdown() {
 		s.types(s1, twoServers, command)
 	}
 	s.says(s.sh(s1, "tarn share show srv"), "s2 has no key")
-	s.sh(s2, "echo correcthorse | zfs load-key tank/srv/ann")
+	s.sh(s2, printKey+" | zfs load-key tank/srv/ann")
 	s.until(s1, "! tarn share show srv | grep 'has no key' && tarn check")
 	s.sh(s1, "date +%s%N >/tank/home/last; cp /tank/home/last /root; sync")
 	last := s.sh(s1, "cat /root/last")
@@ -140,7 +141,7 @@ func (s *site) takeoverAfterShutdown() {
 	s.do("on", string(s1))
 	s.isStale("/mnt/share-3")
 	s.until(s1, "tarn replica list --share home | grep 'in_sync.* s1@'")
-	const moveBack = "tarn replica promote home/s1 --wait"
+	const moveBack = "tarn promote home --to s1"
 	s.standsOn(twoServers, moveBack)
-	s.sh(s1, moveBack+slowStop)
+	s.until(s1, moveBack) // an emulated server may need more than a minute to stop, which cancels the promotion
 }

@@ -95,7 +95,7 @@ func (s *site) logJournals(t *testing.T) {
 
 func (s *site) machines(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "test/servers/machines", append([]string{s.dir}, args...)...)
-	cmd.Dir, cmd.Env = root, append(os.Environ(), "PACKAGES="+s.packages)
+	cmd.Dir, cmd.Env = root, append(os.Environ(), "PACKAGES="+s.packages, "LIMIT=1200") // seconds; a recovery needs over ten minutes
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }

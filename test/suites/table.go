@@ -82,7 +82,7 @@ func chaos(name string, s step) suite {
 }
 
 func servers(row, test string) suite {
-	return suite{name: "servers-" + row, installs: []string{"kernel"}, steps: []step{{packages: "./test/servers", run: test, env: "TARN_SERVERS=1"}}}
+	return suite{name: "servers-" + row, installs: []string{"kernel"}, steps: []step{{packages: "./test/servers", run: test, env: "TARN_SERVERS=1", flags: "-timeout 1h"}}}
 }
 
 // No step selects the tests that these expressions match.
