@@ -88,3 +88,14 @@ func TestClientsMayReclaimUntilTheirGraceIsOver(t *testing.T) {
 		t.Errorf("at the next start %q may reclaim", got)
 	}
 }
+
+func TestClientsOfAnOlderReleaseAreRecorded(t *testing.T) {
+	proc, records := t.TempDir(), clientRecords(t.TempDir()+"/new")
+	info := "clientid: 0x1\nname: \"Linux NFSv4.2 \\x22\\xff\"\nminor version: 2\nImplementation name: \"Linux\"\n"
+	if err := errors.Join(os.MkdirAll(proc+"/clients/3", 0o700), os.WriteFile(proc+"/clients/3/info", []byte(info), 0o600), records.catchUp(proc)); err != nil {
+		t.Fatal(err)
+	}
+	if name, err := os.ReadFile(strings.Join(records.files(clientSuffix), "")); string(name) != "Linux NFSv4.2 \"\xff" {
+		t.Errorf("the record is %q, %v", name, err)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -28,16 +29,21 @@ const (
 // Offsets of that struct's fields. Its last one is a version, or the length and the bytes of a client's name.
 const cldCommand, cldStatus, cldVersion, cldNameLength, cldName = 1, 2, 8, 8, 10
 
+const mayLoseLocks = "a client may lose its locks at the next start of this host"
+
 // trackClients answers the upcalls that nfsdcld would. The kernel recreates their pipe at each start
 // of the server and waits only a second for a reader, so trackClients polls for it.
 func (n *Nfsd) trackClients(ctx context.Context) error {
+	if err := clientRecords(n.config.Clients).catchUp(n.where.kernel().config.Proc); err != nil {
+		n.config.Logger.Warn(mayLoseLocks, "err", err)
+	}
 	for expected := time.Now(); ; {
 		if pipe, err := os.OpenFile(n.where.Dir+"/rpc_pipefs/nfsd/cld", os.O_RDWR, 0); err == nil {
 			// The read and the write fail when the server stops, which is expected.
 			_ = eachUpcall(ctx, pipe, time.Second/2, func(message []byte) {
 				answers, err := clientRecords(n.config.Clients).answer(message, n.config.Grace > 0)
 				if err != nil {
-					n.config.Logger.Warn("a client may lose its locks at the next start of this host", "err", err)
+					n.config.Logger.Warn(mayLoseLocks, "err", err)
 				}
 				for _, answer := range answers {
 					_, _ = pipe.Write(answer)
@@ -110,6 +116,24 @@ func (c clientRecords) record(name []byte, present bool) error {
 		return durable.Replace(file+clientSuffix, name)
 	}
 	return errors.Join(unlessGone(os.Remove(file+clientSuffix)), unlessGone(os.Remove(file+formerSuffix)))
+}
+
+// catchUp records the clients of a running server, unless there are records. A release that recorded none may have started
+// it, and the kernel announces each client only once. proc is the server's control file system.
+func (c clientRecords) catchUp(proc string) (err error) {
+	if c == "" || len(c.files(clientSuffix))+len(c.files(formerSuffix)) > 0 {
+		return nil
+	}
+	infos, _ := filepath.Glob(filepath.Join(proc, "clients", "*", "info")) // the pattern is valid
+	for _, file := range infos {
+		info, _ := os.ReadFile(file) // the client may have gone
+		_, rest, _ := strings.Cut(string(info), "\nname: ")
+		quoted, _, _ := strings.Cut(rest, "\n")
+		if name, _ := strconv.Unquote(quoted); name != "" { // the kernel's escapes are \xNN
+			err = errors.Join(err, os.MkdirAll(string(c), 0o700), c.record([]byte(name), true))
+		}
+	}
+	return err
 }
 
 // former makes all clients former ones, and returns a reply to start with the name of each.

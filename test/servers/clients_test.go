@@ -79,7 +79,7 @@ func TestUpgrade(t *testing.T) {
 		s.sh(s2, writePlain)
 		w.wait("share*", "member*")
 		s.sh(s1, "systemctl start tarn-controlplane tarn-agent")
-		w.end(s1)
+		w.endWithLocksOf(s1, movingShare, movingMember)
 	})
 	s.step("takeover", s.takeoverAfterShutdown)
 }
