@@ -143,7 +143,11 @@ func (s *Store) examineInert(p Place, f finding, byRoot bool) (finding, error) {
 // checkNew checks a dataset that the replica has not claimed before. permitted means that root has allowed
 // its name, or that the name is claimed already.
 func (s *Store) checkNew(p Place, f finding, permitted bool) error {
+	former, _ := s.Of(p.Dataset)
 	for _, other := range s.records() {
+		if p.Kind == Inert && former.Kind == Inert && former.isFellow(other) {
+			continue // the copy of a backup that the cluster has lost is taken in again, one dataset at a time
+		}
 		if name := other.Dataset; name != "" && name != p.Dataset && other.Replica != p.Replica && !p.isFellow(other) && (within(name, p.Dataset) || within(p.Dataset, name)) {
 			return refusef("dataset %s and the replica %s lie within each other: name a dataset elsewhere", p.Dataset, name)
 		}

@@ -99,6 +99,12 @@ func (s *Store) examineSource(ctx context.Context, p Place) (d zfs.Dataset, err 
 		return d, err
 	}
 	all := s.sources.Load()
+	if !strings.Contains(p.Dataset, "/") && all.byReplica[p.Replica].GUID != d.GUID {
+		table, err := mounts.Read()
+		if err = cmp.Or(err, checkBootPool(table, p.Dataset)); err != nil {
+			return d, err
+		}
+	}
 	permitted := s.cfg.NoPaths || s.consent(p.Dataset, p.Tree != "") != "" // storage without paths has none of the machine's files
 	if own := all.byReplica[p.Replica]; own.GUID == d.GUID && own.Tree == p.Tree {
 		permitted = true // root may have renamed it
@@ -110,6 +116,20 @@ func (s *Store) examineSource(ctx context.Context, p Place) (d zfs.Dataset, err 
 		return d, refusef("root has not opened %s for a backup: if that is right, run on this host as root: %s", p.Dataset, allowCommand(p, ""))
 	}
 	return d, nil
+}
+
+// checkBootPool refuses the top dataset of a pool that has /boot and not the system. Such a pool exists for GRUB, which
+// before 2.12 cannot read it once that dataset has had a snapshot (OpenZFS issue 13873).
+func checkBootPool(table mounts.Table, pool string) error {
+	boot, _ := table.At("/boot")
+	if system, _ := table.At("/"); boot.Type != "zfs" || !within(boot.Source, pool) || within(system.Source, pool) {
+		return nil
+	}
+	const why = "%s has /boot, and GRUB before 2.12 cannot read a pool whose top dataset has had a snapshot: "
+	if parts := strings.Split(boot.Source, "/"); len(parts) > 1 {
+		return refusef(why+"back up %s instead", pool, path.Join(parts[:2]...))
+	}
+	return refusef(why+"move /boot to a dataset below it, and back that up", pool)
 }
 
 func allowCommand(p Place, flags string) string {

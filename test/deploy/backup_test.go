@@ -9,6 +9,7 @@ func backupOfAPool(s *site) {
 	s1.types("tarn setup --pool usb")
 	s1.types("tarn setup --invite --offsite")
 	box.types("tarn setup --join TOKEN --pool tank")
+	s1.sh("tarn operator snapshot save /root/before")
 	const backup = "tarn replicate -r tank --backup --to "
 	s1.refuses(backup+"box", "--with-keys")
 	s.says(s1.types("tarn replicate -r rpool --to s2 --backup", "rpool", "tank", "s2", "s1#usb"), "the copy usb/tank is never mounted")
@@ -25,4 +26,15 @@ func backupOfAPool(s *site) {
 		zfs set mountpoint=/mnt/marked usb/marked/data; zfs mount usb/marked/data; grep marked /mnt/marked/file; touch /mnt/marked/new`)
 	s1.sh("tarn recover tank/data --from s1#usb --into tank/again >/var/tmp/steps; sh -e /var/tmp/steps; zfs mount tank/again; grep later /tank/again/file")
 	s1.until("tarn check")
+	continuesAfterRestore(s1)
+}
+
+// continuesAfterRestore goes back to a state of the cluster that lacks the backup. Its copy keeps its history.
+func continuesAfterRestore(s1 *server) {
+	s1.sh("zfs list -H -t snapshot -o name -r usb/tank/data | grep consistent >/root/marked; tarn restore /root/before")
+	s1.until("tarn host orphans list | grep usb/tank/data")
+	s1.refuses("tarn replicate -r usb/tank --to box", "the copy of a backup that the cluster does not know")
+	s1.sh("tarn replicate -r tank --backup --to s1#usb --into usb/tank --timeout 3m")
+	s1.sh("echo restored >/tank/data/file; tarn replica resync 'tank/s1#usb' --wait; zfs list $(cat /root/marked)")
+	s1.sh("tarn file restore /usb/tank/data/file --to /var/tmp/restored; grep restored /var/tmp/restored")
 }

@@ -29,7 +29,10 @@ func (c *replicateCmd) printBackupPlan(w io.Writer, req *tarnv1.ReplicateDataset
 	if found.GetVolumeCount() > 0 {
 		fmt.Fprintln(w, "  each snapshot of a thick volume needs the room for its data once more")
 	}
-	fmt.Fprintln(w, "  Proxmox refuses to roll a guest back while its disks have later snapshots, such as tarn's")
+	fmt.Fprintln(w, "  Proxmox refuses to roll a guest back while its disks have later snapshots or bookmarks, such as tarn's")
+	if !strings.Contains(c.Dataset, "/") {
+		fmt.Fprintln(w, "  if GRUB before 2.12 reads this pool itself, back up only the datasets below: a snapshot of the top one keeps it from booting")
+	}
 	if found.GetEncrypted() || slices.ContainsFunc(found.GetTree().GetFound(), (*tarnv1.TreeDataset).GetEncrypted) {
 		fmt.Fprintln(w, "  encrypted datasets are sent as they are stored. Neither host needs a key, but a recovery does: keep them elsewhere, too")
 	}
