@@ -240,7 +240,7 @@ func (t *trees) others(in tree.Input) map[string]bool {
 // foreseeTree previews the adoption of a tree, or of the root of its copy.
 func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	root, err := e.storage.Dataset(ctx, q.GetDataset())
-	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root)
+	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root) && inventory.KindOf(root) != place.Inert
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
 	if !container {
 		found, err = e.foreseeDataset(ctx, q)

@@ -230,7 +230,7 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 	}
 	create.PruneEarlier = r.req.GetPruneEarlier()
 	out.Replica, err = EnsureReplicaOn(ctx, r.api, create, r.to, r.pool)
-	return after("the share is served, and has no copy yet", err)
+	return after("the dataset is adopted, and has no copy yet", err)
 }
 
 // policy returns the retention policy of a new share whose type has the given extra specs.

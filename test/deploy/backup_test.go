@@ -34,7 +34,9 @@ func continuesAfterRestore(s1 *server) {
 	s1.sh("zfs list -H -t snapshot -o name -r usb/tank/data | grep consistent >/root/marked; tarn restore /root/before")
 	s1.until("tarn host orphans list | grep usb/tank/data")
 	s1.refuses("tarn replicate -r usb/tank --to box", "the copy of a backup that the cluster does not know")
-	s1.sh("tarn replicate -r tank --backup --to s1#usb --into usb/tank --timeout 3m")
+	const again, allow = "tarn replicate -r tank --backup --to s1#usb --into usb/tank --timeout 3m", "tarn allow-dataset -r usb/tank /usb/tank"
+	s1.refuses(again, allow)
+	s1.sh(allow + "; " + again)
 	s1.sh("echo restored >/tank/data/file; tarn replica resync 'tank/s1#usb' --wait; zfs list $(cat /root/marked)")
 	s1.sh("tarn file restore /usb/tank/data/file --to /var/tmp/restored; grep restored /var/tmp/restored")
 }
