@@ -36,7 +36,7 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 	}
 	end, found := time.Now().Add(c.patience), examine(ctx)
 	if c.patience > 0 && hasNodeProblem(found) {
-		fmt.Fprintln(a.Stderr, "== wait until the control-plane nodes reach each other")
+		fmt.Fprintln(a.Stderr, "== wait until the control-plane nodes reach each other and this machine")
 	}
 	for hasNodeProblem(found) && time.Now().Before(end) {
 		select {
@@ -49,8 +49,10 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 	return a.printFindings(found)
 }
 
+// hasNodeProblem reports whether a finding may end when all nodes have caught up with the leader. Until then, a node
+// may probe a former address of this machine.
 func hasNodeProblem(all []install.Finding) bool {
-	return slices.ContainsFunc(problemsOf(all), func(f install.Finding) bool { return f.Subject == "node" })
+	return slices.ContainsFunc(problemsOf(all), func(f install.Finding) bool { return f.Subject == "node" || f.Subject == "address" })
 }
 
 func examine(ctx context.Context) []install.Finding {
