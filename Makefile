@@ -133,7 +133,7 @@ bench-pair: build ## Two servers: a large tree on the embedded storage, and idle
 	@test/install kernel
 	mkdir -p bin/pair && cp bin/tarn bin/pair && $(if $(EARLIER),cp $(EARLIER) bin/pair/earlier &&) go test -c -o bin/pair ./test/scale
 	TARN_VM_ICOUNT=1 test/vm/run -d bin/pair -t 10800 -m 6144 ./scale.test -test.run '^$$' -test.bench IdleDatasets -test.benchtime 1x \
-	  -tarn /work/tarn $(if $(EARLIER),-earlier /work/earlier) -rest 2m
+	  -tarn /work/tarn $(if $(EARLIER),-earlier /work/earlier) -rest 5m
 
 .PHONY: vet
 vet: ## go vet.
