@@ -96,7 +96,8 @@ func (l *life) step() {
 	case n == 8 && a != ".":
 		l.s1.sh("zfs set tarn:exclude=on " + dataset(a))
 		l.s1.until("! tarn share show t/" + a)
-		l.s1.until("zfs destroy -r " + dataset(a))
+		// The data that a revert has put aside are clones of the member.
+		l.s1.until(fmt.Sprintf("zfs destroy -r %s || { tarn replica divergent purge t --host s1 --reason unwanted --yes; false; }", dataset(a)))
 		l.members = slices.DeleteFunc(l.members, func(m string) bool { return m == a })
 		l.note(a + " leaves")
 	case n >= 9 && n < 11:
