@@ -136,7 +136,7 @@ func (c Copies) Purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 			return err
 		}
 		if !yielded {
-			return c.destroy(ctx, *d)
+			return c.destroy(ctx, *d, pinnedOrigin(*d, all))
 		}
 		// A clone was promoted and has taken snapshots with it, so list the datasets again.
 	}
@@ -176,7 +176,17 @@ func (c Copies) yieldTo(ctx context.Context, clone zfs.Dataset, dataset string) 
 	return nil
 }
 
-func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
+// pinnedOrigin returns the origin of a copy if that may have tarn's hold, and otherwise "". A dataset that was given
+// back has lost its holds, and the helper no longer lets the agent change it.
+func pinnedOrigin(d zfs.Dataset, all []zfs.Dataset) string {
+	name, _, _ := strings.Cut(d.Origin, "@")
+	if slices.ContainsFunc(all, func(o zfs.Dataset) bool { return o.Name == name && o.Local(naming.MarkReplica) != "" }) {
+		return d.Origin
+	}
+	return ""
+}
+
+func (c Copies) destroy(ctx context.Context, d zfs.Dataset, origin string) error {
 	if d.Mounted {
 		if err := c.engine.Unmount(ctx, d.Name, false); err != nil {
 			return fmt.Errorf("unmount divergent copy: %w", err)
@@ -193,7 +203,7 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
 	}
-	if err := c.unpin(ctx, d, versions); err != nil {
+	if err := c.unpin(ctx, d, versions, origin); err != nil {
 		return err
 	}
 	for _, v := range versions {
@@ -209,7 +219,7 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
 
 // unpin releases tarn's holds on the copy's snapshots and on its origin, which retention may remove
 // once the copy is gone. If a snapshot has a foreign hold, unpin fails before it releases anything.
-func (c Copies) unpin(ctx context.Context, d zfs.Dataset, versions []zfs.Version) error {
+func (c Copies) unpin(ctx context.Context, d zfs.Dataset, versions []zfs.Version, origin string) error {
 	tags := map[string][]string{}
 	for _, v := range versions {
 		own, foreign, err := home.HoldTags(ctx, c.engine, v, inventory.MarksOf(d).Replica)
@@ -220,8 +230,8 @@ func (c Copies) unpin(ctx context.Context, d zfs.Dataset, versions []zfs.Version
 			return err
 		}
 	}
-	if d.Origin != "" {
-		tags[d.Origin] = []string{naming.HoldDivergent}
+	if origin != "" {
+		tags[origin] = []string{naming.HoldDivergent}
 	}
 	for snapshot, list := range tags {
 		for _, tag := range list {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tarn/agent/divergent"
+	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/internal/testenv"
@@ -105,6 +106,37 @@ func purgeUnpins(t *testing.T, on maker) {
 	a.write("more")
 	c.until("still follows", inSync(a, b))
 	b.clean()
+}
+
+// outOfReach refuses to release holds of one dataset, as the helper does when that was given back.
+type outOfReach struct {
+	divergent.Engine
+	dataset string
+}
+
+func (e outOfReach) Release(ctx context.Context, tag string, snapshots ...string) error {
+	if strings.HasPrefix(snapshots[0], e.dataset+"@") {
+		return zfs.ErrPermission
+	}
+	return e.Engine.Release(ctx, tag, snapshots...)
+}
+
+func TestPurgeAfterTheOriginWasGivenBack(t *testing.T) {
+	_, a, aside := apart(t)
+	a.stop()
+	all, _, err := home.PlanLeave(t.Context(), a.fs, testPool)
+	check(t, err)
+	_, err = home.GiveBack(t.Context(), a.fs, all)
+	check(t, err)
+	check(t, divergent.New(outOfReach{a.fs, a.dataset()}, testRoot).Purge(t.Context(), orderFor(aside)))
+	if _, _, there := a.fs.Peek(aside.GetDataset()); there {
+		t.Error("the copy is still there")
+	}
+	for _, v := range a.snapshots(a.dataset()) {
+		if v.UserRefs > 0 {
+			t.Errorf("%s still has a hold", v.FullName())
+		}
+	}
 }
 
 // judged is what retention thinks of each snapshot, without what the running worker has
