@@ -106,12 +106,15 @@ chaos: build ## Real processes in network namespaces, and every fault at random,
 slow: ## The model's larger scopes, and every crash point on real pools. In no suite, since it has no bounded time.
 	TARN_SLOW=1 go test -count=1 -timeout 0 ./test/model ./agent/replicate
 
+# Before Go 1.27, the end of FUZZTIME is now and then reported as a failure (go.dev/issue/75804). That target runs again.
+# With Go's default, a target can spend a minute on shrinking one input, and try no other.
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME.
-	@go list ./... | while read -r pkg; do \
-	  { go test -list '^Fuzz' "$$pkg" || true; } | { grep '^Fuzz' || true; } | while read -r target; do \
-	    echo "== $$pkg $$target"; go test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) "$$pkg"; \
-	  done; done
+	@log=$$(mktemp); trap 'rm "$$log"' EXIT; \
+	run() { go test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x "$${file%/*}"; }; \
+	grep -rHo --include '*_test.go' '^func Fuzz\w*' . | sort | while IFS=': ' read -r file _ target; do \
+	  echo "== $${file%/*} $$target"; run | tee "$$log" || { grep -qx ' *context deadline exceeded' "$$log" && run; } || exit 1; \
+	done
 
 .PHONY: bench
 bench: ## The figures of docs/reference/benchmarks.md.
