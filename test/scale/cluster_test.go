@@ -30,7 +30,7 @@ type cluster struct {
 func newCluster(b *testing.B, o dev.Options) cluster {
 	c := cluster{b: b}
 	var err error
-	c.Cluster, err = dev.Create(filepath.Join(b.TempDir(), "c"), *binary, o)
+	c.Cluster, err = dev.Create(filepath.Join(b.TempDir(), "c"), c.absolute(*binary), o)
 	c.must(err)
 	b.Cleanup(func() { c.must(errors.Join(c.TerminateAll(context.Background()), c.Remove())) })
 	for _, n := range c.Nodes() {
@@ -47,6 +47,13 @@ func (c cluster) must(err error) {
 	if err != nil {
 		c.b.Fatal(err)
 	}
+}
+
+// absolute returns the path of a program for the nodes, which run in another directory.
+func (c cluster) absolute(program string) string {
+	program, err := filepath.Abs(program)
+	c.must(err)
+	return program
 }
 
 func (c cluster) report(value float64, unit string) {

@@ -118,7 +118,7 @@ func (p *pair) atRest(name string, copies int) {
 // restart starts all nodes anew, from another program.
 func (p *pair) restart(program string) {
 	var err error
-	p.Cluster, err = dev.Open(p.Dir(), program)
+	p.Cluster, err = dev.Open(p.Dir(), p.absolute(program))
 	p.must(err)
 	for _, n := range p.Nodes() {
 		p.must(p.Terminate(p.b.Context(), n.Name))
