@@ -48,13 +48,26 @@ func checkNewBackup(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
 	return checkBackupHost(s, h)
 }
 
-// CopyHost returns the name of a host that has a copy of a share, if possible a complete one at home, or else "HOST".
+// CopyHost returns the name of the host with the best copy of a share to recover it from, or "HOST" if it has none.
 func (s *state) CopyHost(share *tarnv1.Share) string {
-	name := "HOST"
+	name, best := "HOST", 0
 	for r := range s.replicasOf(share.GetId()) {
-		if h, _ := s.Host(r.GetHostId()); r.GetId() != share.GetFencing().GetOwnerReplicaId() && (name == "HOST" || HasData(r) && !MayBeAway(r)) {
-			name = h.GetName()
+		if h, _ := s.Host(r.GetHostId()); r.GetId() != share.GetFencing().GetOwnerReplicaId() && recoveryRank(r) > best {
+			name, best = h.GetName(), recoveryRank(r)
 		}
 	}
 	return name
+}
+
+// recoveryRank is higher for a better copy. A local copy may have been lost together with its source.
+func recoveryRank(r *tarnv1.Replica) int {
+	switch {
+	case !HasData(r):
+		return 1
+	case IsLocalCopy(r):
+		return 2
+	case MayBeAway(r):
+		return 3
+	}
+	return 4
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -56,4 +58,14 @@ func TestABackupOfAPoolNeverMoves(t *testing.T) {
 		t.Errorf("the orders for the source are %v", orders)
 	}
 	checkInvariants(t, n.f.View())
+}
+
+func TestARecoveryPrefersACopyOnAnotherHost(t *testing.T) {
+	now := timestamppb.Now()
+	worstFirst := []*tarnv1.Replica{{}, {LaunchedAt: now, Offsite: &tarnv1.Offsite{Local: true}}, {LaunchedAt: now, Offsite: &tarnv1.Offsite{}}, {LaunchedAt: now}}
+	for i, r := range worstFirst[1:] {
+		if recoveryRank(r) <= recoveryRank(worstFirst[i]) {
+			t.Errorf("%v is not preferred to %v", r, worstFirst[i])
+		}
+	}
 }
