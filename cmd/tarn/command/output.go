@@ -133,3 +133,11 @@ func FileWord(path string) string {
 	}
 	return "$'" + b.String() + "'"
 }
+
+// LoadKey returns the command that loads the key of an encryption root. ZFS can ask for a passphrase, but not for a raw key.
+func LoadKey(root, keyFormat string) string {
+	if keyFormat == "passphrase" {
+		return "zfs load-key -L prompt " + FileWord(root)
+	}
+	return "zfs load-key -L file:///PATH/OF/KEY " + FileWord(root)
+}

@@ -21,7 +21,7 @@ import (
 
 // DoctorCmd is `tarn doctor`.
 type DoctorCmd struct {
-	// patience is how long a problem with a control-plane node is examined again before it is reported.
+	// patience is how long a problem with a control-plane node or an address is examined again before it is reported.
 	patience time.Duration
 }
 

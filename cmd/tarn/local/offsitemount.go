@@ -83,7 +83,7 @@ func newestTree(own []offsite.Copy) offsite.Copy {
 // mount mounts a share's state at dir, and those of its members below that. A container has no files to mount.
 func (b box) mount(ctx context.Context, a *App, views []offsite.View, dir string) (err error) {
 	if i := slices.IndexFunc(views, func(v offsite.View) bool { return v.Encrypted && !v.KeyLoaded }); i >= 0 {
-		return command.Fail(command.ExitRefused, "%s is encrypted, and this host has no key", command.Printable(views[i].ShareName)).Next("zfs load-key -L file:///PATH/OF/KEY %s", views[i].EncryptionRoot)
+		return command.Fail(command.ExitRefused, "%s is encrypted, and this host has no key", command.Printable(views[i].ShareName)).Next("%s", command.LoadKey(views[i].EncryptionRoot, views[i].KeyFormat))
 	}
 	if views[0].Volume {
 		return command.Fail(command.ExitRefused, "%s is a volume", command.Printable(views[0].ShareName)).Next("tarn file device %s", views[0].Name)

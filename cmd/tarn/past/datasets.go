@@ -169,11 +169,7 @@ func (t *Tree) readStates(ctx context.Context, host *zfs.Host, f *fileSystem, se
 func obstacle(d zfs.Dataset) error {
 	switch {
 	case d.Encrypted && !d.KeyLoaded:
-		load := "zfs load-key "
-		if d.KeyLocation != "prompt" {
-			load += "-L file:///PATH/OF/KEY "
-		}
-		return command.Fail(command.ExitRefused, "the dataset %s is encrypted, and its key is not loaded", d.Name).Next("%s", load+command.FileWord(d.EncryptionRoot))
+		return command.Fail(command.ExitRefused, "the dataset %s is encrypted, and its key is not loaded", d.Name).Next("%s", command.LoadKey(d.EncryptionRoot, d.KeyFormat))
 	case os.Geteuid() == 0:
 		return nil
 	case !d.Mounted:
