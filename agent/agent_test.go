@@ -254,6 +254,17 @@ func TestUnknownHostRegistersAgain(t *testing.T) {
 	p.until(t, func() bool { return p.registered == 2 }, func() string { return "not registered again" })
 }
 
+func TestRegistersAgainAfterARestore(t *testing.T) {
+	p := newPlane()
+	h := newHost(t, p, newCA(t), "a")
+	share, replica := ids(t)
+	h.assign(active(share, replica, 1))
+	h.start()
+	p.await(t, replica, "writable", writable)
+	p.update(func() { p.hosts[h.id].SessionId, p.revision = "before the backup", 1<<32 })
+	p.until(t, func() bool { return p.hosts[h.id].GetSessionId() == h.control.session }, func() string { return "not registered again" })
+}
+
 func TestOlderRevisionIsIgnored(t *testing.T) {
 	p := newPlane()
 	h := newHost(t, p, newCA(t), "a")

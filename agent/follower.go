@@ -28,6 +28,8 @@ const (
 	// gatherMost. A host with thousands of replicas thus handles many changes in one batch.
 	gatherFactor = 20
 	gatherMost   = 50 * time.Millisecond
+	// restoreLeap is half of raftfsm.RestoredGap. Only a restore of the control plane raises a revision by so much.
+	restoreLeap = 1 << 31
 )
 
 // follower polls the host's assignments and applies them to the lease, the workers and the purges.
@@ -116,6 +118,11 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 	}
 	if resp.GetRevision() < known {
 		return loop.Sleep(ctx, stalePause)
+	}
+	if known > 0 && resp.GetRevision() > known+restoreLeap {
+		// The backup may be older than this agent's session, whose reports would then be refused for ever.
+		f.log.Info("the control plane was restored; registering again")
+		f.held.again.send()
 	}
 	var change assigned.Change
 	if !resp.GetUnchanged() {

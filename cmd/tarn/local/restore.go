@@ -91,7 +91,7 @@ func (a *App) suggestRecovery(ctx context.Context) error {
 			continue
 		}
 		if i, err := a.invite(ctx, h.GetName(), true); err == nil { // a revoked host gets none
-			fmt.Fprintf(a.Stderr, "\nOn the off-site host %s, only if this server's address is new:\n  tarn setup --rejoin %s\nHere, to bring lost shares back from it:\n  tarn offsite recover %[1]s\n", h.GetName(), i.Text())
+			fmt.Fprintf(a.Stderr, "\nOn the off-site host %s, only after a second restore, or if this server's address is new:\n  tarn setup --rejoin %s\nHere, to bring lost shares back from it:\n  tarn offsite recover %[1]s\n", h.GetName(), i.Text())
 		}
 	}
 	return err
