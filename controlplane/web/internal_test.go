@@ -105,3 +105,12 @@ func FuzzLoginLeadsToOwnPage(f *testing.F) {
 		}
 	})
 }
+
+func TestACopyShowsItsOwnRPO(t *testing.T) {
+	share := &shareRow{Share: &tarnv1.Share{Rpo: durationpb.New(time.Minute)}}
+	for want, r := range map[time.Duration]*tarnv1.Replica{time.Minute: {}, time.Hour: {Offsite: &tarnv1.Offsite{Rpo: durationpb.New(time.Hour)}}} {
+		if got := (&replicaRow{Replica: r, Share: share}).RPO().AsDuration(); got != want {
+			t.Errorf("the RPO of %v is %s, want %s", r, got, want)
+		}
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"tarn/internal/condition"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
@@ -165,6 +167,11 @@ func (v *visit) replicaRow(s *shareRow, r *tarnv1.Replica) *replicaRow {
 
 // IsOwner reports whether the replica has the right to write, or was the last to have it.
 func (r *replicaRow) IsOwner() bool { return r.GetId() == r.Share.GetFencing().GetOwnerReplicaId() }
+
+// RPO returns the replica's own RPO, which an off-site or local copy has, or else the share's.
+func (r *replicaRow) RPO() *durationpb.Duration {
+	return cmp.Or(r.GetOffsite().GetRpo(), r.Share.GetRpo())
+}
 
 // tone returns the worse of the share's two states.
 func (s *shareRow) tone() tone { return max(s.Served.Tone, s.Copied.Tone) }
