@@ -65,7 +65,9 @@ func (c *promoteCmd) refuseBackup(ctx context.Context, a *app, s *tarnv1.Share) 
 	all, _ := a.replicas(ctx, &tarnv1.ListReplicasRequest{ShareId: s.GetId()}) // without them the command names no host
 	from := "HOST"
 	for _, r := range slices.DeleteFunc(all, isActive) {
-		from = placeOf(r.GetHost(), from)
+		if from == "HOST" || !r.GetOffsite().GetLocal() { // a local copy may have been lost with the source
+			from = placeOf(r.GetHost(), from)
+		}
 	}
 	return fail(exitRefused, "%s is a backup, which never moves", c.Share).next("`tarn recover %s --from %s` brings its data back as new datasets", shellWord(c.Share), cmp.Or(c.To, from))
 }
