@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -254,15 +255,28 @@ func TestUnknownHostRegistersAgain(t *testing.T) {
 	p.until(t, func() bool { return p.registered == 2 }, func() string { return "not registered again" })
 }
 
-func TestRegistersAgainAfterARestore(t *testing.T) {
-	p := newPlane()
-	h := newHost(t, p, newCA(t), "a")
-	share, replica := ids(t)
-	h.assign(active(share, replica, 1))
-	h.start()
-	p.await(t, replica, "writable", writable)
-	p.update(func() { p.hosts[h.id].SessionId, p.revision = "before the backup", 1<<32 })
-	p.until(t, func() bool { return p.hosts[h.id].GetSessionId() == h.control.session }, func() string { return "not registered again" })
+func TestOnlyAnOffsiteHostRegistersAgainAfterARestore(t *testing.T) {
+	for _, offsite := range []bool{false, true} {
+		p, ca := newPlane(), newCA(t)
+		h := newHost(t, p, ca, "a")
+		if offsite {
+			h.cfg.DataDir = filepath.Join(h.dir, "offsite")
+			h.id = issue(t, ca, filepath.Join(h.cfg.DataDir, "pki"), identity.RoleOffsite)
+			h.cfg.Offsite.Enabled, h.cfg.Advertise, h.cfg.Listen = true, "", ""
+		}
+		h.start()
+		answered := func(procedure string) float64 {
+			return testutil.ToFloat64(h.control.requests.WithLabelValues(procedure, "ok"))
+		}
+		eventually(t, "assigned", func() bool { return answered("Assignments") > 0 && answered("Report") > 2 })
+		p.update(func() { p.hosts[h.id].SessionId, p.revision = "before the backup", 1<<32 })
+		reports := answered("Report")
+		eventually(t, "reported on", func() bool { return answered("Assignments") > 1 && answered("Report") > reports+2 })
+		p.until(t, func() bool { return (p.hosts[h.id].GetSessionId() == h.control.session) == offsite },
+			func() string {
+				return fmt.Sprintf("a host with offsite=%v has the session %q", offsite, p.hosts[h.id].GetSessionId())
+			})
+	}
 }
 
 func TestOlderRevisionIsIgnored(t *testing.T) {

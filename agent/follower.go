@@ -119,8 +119,9 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 	if resp.GetRevision() < known {
 		return loop.Sleep(ctx, stalePause)
 	}
-	if known > 0 && resp.GetRevision() > known+restoreLeap {
-		// The backup may be older than this agent's session, whose reports would then be refused for ever.
+	if f.offsite != nil && known > 0 && resp.GetRevision() > known+restoreLeap {
+		// The backup may be older than this agent's session, whose reports would then be refused for ever. A host that
+		// can write waits for its operator: it could be a clone that was displaced, and would become a second writer.
 		f.log.Info("the control plane was restored; registering again")
 		f.held.again.send()
 	}

@@ -272,7 +272,11 @@ func newCA(t *testing.T) *identity.CA {
 func issue(t *testing.T, ca *identity.CA, dir string, role identity.Role) string {
 	t.Helper()
 	id := uuid.NewString()
-	cert, key, err := ca.IssueKey(identity.Subject{Role: role, ID: id, IPs: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	subject := identity.Subject{Role: role, ID: id}
+	if role != identity.RoleOffsite {
+		subject.IPs = []net.IP{net.IPv4(127, 0, 0, 1)}
+	}
+	cert, key, err := ca.IssueKey(subject)
 	if err != nil {
 		t.Fatal(err)
 	}
