@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -43,9 +44,19 @@ func CloneVolume(ctx context.Context, volume, name string, at time.Time, marked 
 		err = command.Fail(command.ExitRefused, "that state has the device %s already, which may have been written to", zfs.VolumeDevice(clone)).Next("use it, or remove it first: zfs destroy %s", clone)
 	}
 	if err == nil && exists("/run/udev") { // without udev there are no links
-		err = awaitLink(ctx, clone)
+		err = awaitLastingLink(ctx, clone)
 	}
 	return clone, state, err
+}
+
+// awaitLastingLink waits for the link of a clone's device. ZFS adds the device, and then removes it and adds it again
+// to apply its volmode. So the first link may vanish for a moment.
+func awaitLastingLink(ctx context.Context, clone string) error {
+	if err := awaitLink(ctx, clone); err != nil {
+		return err
+	}
+	_ = exec.CommandContext(ctx, "udevadm", "settle", "--timeout=30").Run() // the events of other devices may never end
+	return awaitLink(ctx, clone)
 }
 
 func awaitLink(ctx context.Context, clone string) (err error) {
