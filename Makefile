@@ -77,7 +77,7 @@ suite-%: $(SUITES) ## One suite, as root, such as suite-zfs. SEED=n repeats a ru
 	@SEED=$(SEED) $(SUITES) run $*
 
 .PHONY: suites
-suites: $(SUITES) ## List the suites that the changes SINCE=commit need, and when each last passed.
+suites: $(SUITES) ## Suggest an hour of suites for the changes SINCE=commit.
 	@$(SUITES) needed '$(SINCE)'
 
 .PHONY: test-all

@@ -4,7 +4,7 @@
 //	suites gate            the steps that decide whether a change lands
 //	suites run NAME...     the named suites
 //	suites all             the gate without second tries, then every suite
-//	suites needed COMMIT   lists the suites that the changes since COMMIT need
+//	suites needed COMMIT   suggests an hour of suites for the changes since COMMIT
 package main
 
 import (
@@ -53,7 +53,7 @@ func do(args []string) error {
 		}
 		return runAll(r, named)
 	case len(args) == 2 && args[0] == "needed":
-		return printNeeded(os.Stdout, ".", all, args[1])
+		return printNeeded(os.Stdout, ".", args[1])
 	}
 	return errors.New("usage: suites gate | run NAME... | all | needed COMMIT")
 }
@@ -76,7 +76,8 @@ func namesOf(all []suite) (names []string) {
 	return names
 }
 
-// runAll runs the suites in turn, records those that pass, and prints the results.
+// runAll runs the suites in turn, and prints the results. A run for a release, which begins with the gate, records
+// the suites that pass.
 func runAll(r *runner, all []suite) error {
 	if os.Geteuid() != 0 {
 		return errors.New("the gate and the suites need root for pools and namespaces; make test does not")
@@ -91,7 +92,7 @@ func runAll(r *runner, all []suite) error {
 		own := r.runSuite(s, seed)
 		results = append(results, own...)
 		fmt.Fprintf(r.out, "\n== %s took %s\n", s.name, time.Since(began).Round(time.Second))
-		if s.name != gate.name && !slices.ContainsFunc(own, result.failed) {
+		if all[0].name == gate.name && s.name != gate.name && !slices.ContainsFunc(own, result.failed) {
 			if err := recordPass(r.out, r.dir, s.name, commit); err != nil {
 				return err
 			}

@@ -16,11 +16,11 @@ import (
 	"strings"
 )
 
-// passedFile has a line for each suite that has passed: its name, and the commit of its last pass.
+// passedFile has a line for each suite that has passed in a run of all: its name, and the commit of that run.
 const passedFile = "test/suites/passed.txt"
 
-// printNeeded lists the suites that the changes since a commit need, including those that are not committed.
-func printNeeded(w io.Writer, root string, all []suite, since string) error {
+// printNeeded suggests an hour of suites for the changes since a commit, including those that are not committed.
+func printNeeded(w io.Writer, root, since string) error {
 	changed, err := git(root, "diff", "--name-only", "--no-renames", "-z", "--end-of-options", since, "--")
 	if err != nil {
 		return fmt.Errorf("%w; name a commit, as in: make suites SINCE=HEAD~3", err)
@@ -29,42 +29,37 @@ func printNeeded(w io.Writer, root string, all []suite, since string) error {
 	if err != nil {
 		return err
 	}
-	passes, err := readPasses(root)
-	if err != nil {
-		return err
-	}
-	wanted := neededBy(strings.Split(changed+untracked, "\x00"))
-	if len(wanted) == 0 {
-		fmt.Fprintf(w, "The changes since %s need only the gate. All suites: %s\n", since, strings.Join(namesOf(all), " "))
-	}
-	for _, s := range all {
-		if dir, ok := wanted[s.name]; ok {
-			fmt.Fprintf(w, "make suite-%-20s # for %-24s last passed: %s\n", s.name, dir, cmp.Or(passes[s.name], "never"))
+	files := map[risk]int{}
+	for file := range strings.SplitSeq(changed+untracked, "\x00") {
+		if r, found := riskOf(file); found {
+			files[r]++
 		}
 	}
+	if len(files) == 0 {
+		fmt.Fprintf(w, "The changes since %s need only the gate, and the tests that they add.\n", since)
+	} else {
+		fmt.Fprintf(w, "After its review, a large change runs its new tests, the gate, and:\n  %s\nThen one of these, for its main risk:\n", makeCommand(basics))
+	}
+	for _, r := range slices.SortedStableFunc(slices.Values(risks), func(a, b risk) int { return files[b] - files[a] })[:len(files)] {
+		fmt.Fprintf(w, "  %-60s # %s; changed files: %d\n", makeCommand(r.suites), r.name, files[r])
+	}
+	fmt.Fprintln(w, "A release runs all suites: make test-all")
 	return nil
 }
 
-// neededBy maps each suite that the files need to the first directory that needs it.
-func neededBy(files []string) map[string]string {
-	wanted := map[string]string{}
-	for _, file := range files {
-		dir := nearest(path.Dir(file))
-		for _, name := range strings.Fields(needs[dir]) {
-			wanted[name] = cmp.Or(wanted[name], dir)
-		}
-	}
-	return wanted
-}
+func makeCommand(suites string) string { return "make -k suite-" + strings.ReplaceAll(suites, " ", " suite-") }
 
-// nearest returns dir or its nearest parent that has a row in needs.
-func nearest(dir string) string {
-	for {
-		if _, ok := needs[dir]; ok {
-			return dir
-		}
-		dir = path.Dir(dir)
+// riskOf returns the risk of a file's nearest directory. Prose and tests have none.
+func riskOf(file string) (risk, bool) {
+	if strings.HasSuffix(file, ".md") || strings.HasSuffix(file, "_test.go") {
+		return risk{}, false
 	}
+	for dir := path.Dir(file); dir != "."; dir = path.Dir(dir) {
+		if i := slices.IndexFunc(risks, func(r risk) bool { return slices.Contains(strings.Fields(r.dirs), dir) }); i >= 0 {
+			return risks[i], true
+		}
+	}
+	return risk{}, false
 }
 
 // cleanCommit returns the commit that is checked out, or "" if the files differ from it.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -113,15 +112,22 @@ func TestNeededSuitesAndTheirLastPass(t *testing.T) {
 	if err := recordPass(io.Discard, dir, "random", commit); err != nil { // not with a changed file
 		t.Fatal(err)
 	}
+	if passes, err := readPasses(dir); len(passes) != 1 || passes["zfs"] != commit || commit == "" {
+		t.Errorf("the passes are %v, %v", passes, err)
+	}
+	for _, file := range []string{"agent/tree/DESIGN.md", "agent/gluster/a.go", "agent/mirror/b.go"} {
+		write(t, filepath.Join(dir, file), "")
+	}
 	var out strings.Builder
-	if err := printNeeded(&out, dir, suites, "HEAD"); err != nil {
+	if err := printNeeded(&out, dir, "HEAD"); err != nil {
 		t.Fatal(err)
 	}
-	want := fmt.Sprintf("make suite-zfs # for zfs/dirzfs last passed: %s make suite-random # for zfs/dirzfs last passed: never", commit)
-	if got := strings.Join(strings.Fields(out.String()), " "); got != want || commit == "" {
+	want := "risk: make -k suite-writable suite-kernel-writable # writable shares; changed files: 2 " +
+		"make -k suite-crashes suite-zfs suite-kernel-conformance # worker, ZFS; changed files: 1 A release"
+	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, want) {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
-	if err := printNeeded(io.Discard, dir, suites, "nonsense"); err == nil {
+	if err := printNeeded(io.Discard, dir, "nonsense"); err == nil {
 		t.Error("a commit that does not exist was accepted")
 	}
 }

@@ -103,22 +103,21 @@ func TestDirectoriesNeedSuitesThatExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var named []string
-	for dir, names := range needs {
-		_, missing := os.Stat(filepath.Join(root, dir))
-		if _, unknown := find(all, strings.Fields(names)); missing != nil || unknown != nil {
-			t.Errorf("%s: %v, %v", dir, missing, unknown)
+	for _, r := range risks {
+		if _, err := find(all, strings.Fields(basics+" "+r.suites)); err != nil {
+			t.Errorf("%s: %v", r.name, err)
 		}
-		named = append(named, strings.Fields(names)...)
+		for dir := range strings.FieldsSeq(r.dirs) {
+			if _, err := os.Stat(filepath.Join(root, dir)); err != nil {
+				t.Errorf("%s: %v", r.name, err)
+			}
+		}
 	}
 	page, err := os.ReadFile(filepath.Join(root, "docs/internals/testing.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range all {
-		if !slices.Contains(named, s.name) {
-			t.Errorf("no directory needs the suite %s", s.name)
-		}
 		if !strings.Contains(string(page), "`"+s.name+"`") {
 			t.Errorf("docs/internals/testing.md lacks the suite %s", s.name)
 		}
