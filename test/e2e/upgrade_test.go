@@ -24,8 +24,8 @@ import (
 
 // lastRelease is the newest released commit, and lastVersion its command version.
 const (
-	lastRelease = "1ce155b7"
-	lastVersion = raftfsm.Version9
+	lastRelease = "8227943f"
+	lastVersion = raftfsm.Version10
 )
 
 // TestRollingUpgrade replaces the last release by this build, one node at a time. After each node the
@@ -60,6 +60,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.hasWhatWasStored(c.divergentCopy())
 	c.hasWhatVersion8Stored()
 	c.hasWhatVersion9Stored()
+	c.hasWhatVersion10Stored()
 }
 
 func (c *cluster) commandVersion(ctx context.Context) uint32 {
@@ -151,7 +152,7 @@ func (c *cluster) stock() {
 		c.makeForeign(two, pools[1]+"/photos")
 		// The root of the tree is a container, since mounts of this storage do not nest.
 		c.check(one.Create(c.t.Context(), pools[0]+"/users", map[string]string{zfs.PropCanMount: "off"}, false))
-		for _, name := range []string{"home", "users/ann", "users/bob"} {
+		for _, name := range []string{"home", "system", "users/ann", "users/bob"} {
 			c.makeForeign(one, pools[0]+"/"+name)
 		}
 	})
@@ -178,6 +179,7 @@ func (c *cluster) stock() {
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.diverge()
 	c.stockCopies()
+	c.stockBackup()
 }
 
 // diverge writes to the share web on agent2 while that cannot send, and forces the share back to agent1.

@@ -23,7 +23,7 @@ var (
 const (
 	root = "../.."
 	// lastRelease is the newest released commit.
-	lastRelease = "1ce155b7"
+	lastRelease = "8227943f"
 	// patience is how long a condition may take on these slow machines.
 	patience = 6 * time.Minute
 )
