@@ -190,15 +190,9 @@ func (tx *txn) promoteMember(m, group *tarnv1.Share, r *tarnv1.Replica, c *raftv
 	switch {
 	case c.GetLastResort() || repeated && !InPromotion(m, c.GetOpId()):
 		return nil
-	case !HasData(target) && c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
-		return refuse(FailedPrecondition, "id", "it has no copy on %s yet; nothing was stopped: promote when the copy is in sync", r.GetHost())
-	case !HasData(target) && c.GetConsent().GetMaxLoss() != nil:
-		return refuse(FailedPrecondition, "max_loss", "it has no copy on %s, so all its data would stay behind; promote without --max-loss", r.GetHost())
 	case !HasData(target):
-		for other := range tx.s.replicasOf(m.GetId()) {
-			if HasData(other) && !MayBeAway(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
-				return refuse(FailedPrecondition, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
-			}
+		if err := tx.checkLeftBehind(m, r, c); err != nil {
+			return err
 		}
 		tx.cancelPreparation(m)
 		return nil
@@ -210,6 +204,22 @@ func (tx *txn) promoteMember(m, group *tarnv1.Share, r *tarnv1.Replica, c *raftv
 	}
 	if _, err := tx.promoteReplica(own, tx.actor); err != nil && !(repeated && isFencing(m)) { // a member may be a step ahead
 		return err
+	}
+	return nil
+}
+
+// checkLeftBehind refuses the promotion of a group's replica r if that must not leave out m, which has no data beside r.
+func (tx *txn) checkLeftBehind(m *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica) *Error {
+	switch {
+	case c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
+		return refuse(FailedPrecondition, "id", "it has no copy on %s yet; nothing was stopped: promote when the copy is in sync", r.GetHost())
+	case c.GetConsent().GetMaxLoss() != nil:
+		return refuse(FailedPrecondition, "max_loss", "it has no copy on %s, so all its data would stay behind; promote without --max-loss", r.GetHost())
+	}
+	for other := range tx.s.replicasOf(m.GetId()) {
+		if HasData(other) && !MayBeAway(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
+			return refuse(FailedPrecondition, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
+		}
 	}
 	return nil
 }

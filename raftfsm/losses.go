@@ -8,7 +8,7 @@ import (
 )
 
 // The losses of forced promotions stay in the share's record until a user acknowledges them, or purges
-// the divergent copy that holds the lost data.
+// the divergent copy that holds the lost data, or until the former owner has returned without such data.
 
 // maxLosses bounds the losses in a share's record; the oldest are dropped.
 const maxLosses = 16
@@ -38,6 +38,25 @@ func (tx *txn) acknowledgeLoss(c *raftv1.AcknowledgeLoss) (*tarnv1.Share, *Error
 		return nil, refuse(InvalidArgument, "epoch", "must be that of the newest loss that was seen")
 	}
 	return tx.forgetLosses(s, func(l *tarnv1.Loss) bool { return l.GetReport().GetEpochTo() <= c.GetEpoch() }), nil
+}
+
+func (tx *txn) voidLoss(t *raftv1.ShareTransition) bool {
+	s, ok := tx.s.Share(t.GetId())
+	return ok && tx.forgetLosses(s, func(l *tarnv1.Loss) bool { return l.GetReport().GetEpochTo() == t.GetVoidLossEpoch() }) != s
+}
+
+// MembersLost reports whether a member of a group still has its part of the group's loss l.
+func (v *View) MembersLost(group *tarnv1.Share, l *tarnv1.Loss) bool {
+	return slices.ContainsFunc(v.MembersOf(group), func(m *tarnv1.Share) bool { return hasLossAt(m, l) })
+}
+
+// IsCertain reports whether a loss is known to be one. Until its former owner is back, there may have been no writes.
+func (v *View) IsCertain(s *tarnv1.Share, l *tarnv1.Loss) bool {
+	r, _ := v.Replica(l.GetReplicaId())
+	return l.GetReport().GetBound() == "exact" || len(l.GetReport().GetLostSnapshots()) > 0 || copyHolding(r, l) != nil ||
+		slices.ContainsFunc(v.MembersOf(s), func(m *tarnv1.Share) bool {
+			return slices.ContainsFunc(m.GetLosses(), func(own *tarnv1.Loss) bool { return compareTime(own.GetAt(), l.GetAt()) == 0 && v.IsCertain(m, own) })
+		})
 }
 
 func (tx *txn) forgetLosses(s *tarnv1.Share, seen func(*tarnv1.Loss) bool) *tarnv1.Share {

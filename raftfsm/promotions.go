@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -41,5 +42,24 @@ func (v *View) CheckPromotion(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Prom
 	if _, err := checkPrepared(s, r, c); err != nil {
 		return err
 	}
-	return (&txn{s: v.state}).checkPromotable(s, r, c)
+	if err := (&txn{s: v.state}).checkPromotable(s, r, c); err != nil {
+		return err
+	}
+	for _, m := range v.MembersOf(s) {
+		if err := v.checkMemberPromotion(m, r, c); err != nil {
+			err.Message = fmt.Sprintf("member %q: %s", m.GetName(), err.Message)
+			return err
+		}
+	}
+	return nil
+}
+
+func (v *View) checkMemberPromotion(m *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica) *Error {
+	target := v.Beside(m, r)
+	if !HasData(target) {
+		return (&txn{s: v.state}).checkLeftBehind(m, r, c)
+	}
+	own := proto.CloneOf(c)
+	own.ExpectedEpoch = m.GetFencing().GetEpoch()
+	return v.CheckPromotion(m, target, own)
 }

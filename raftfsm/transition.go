@@ -74,6 +74,8 @@ func (tx *txn) moveShare(t *raftv1.ShareTransition) bool {
 		return tx.passEpoch(t)
 	case t.GetMirror() != nil:
 		return tx.changeMirror(t)
+	case t.GetVoidLossEpoch() != 0:
+		return tx.voidLoss(t)
 	}
 	s, ok := tx.s.Share(t.GetId())
 	pending := s.GetPendingSizeGib()

@@ -55,7 +55,7 @@ func (tx *txn) storeShare(next *tarnv1.Share) {
 	old, existed := mutable(tx.own, &tx.s.shares).put(next)
 	n := int64(0)
 	if existed {
-		n = int64(tx.s.countReplicas(next.GetId()))
+		n = tx.s.charged(next.GetId())
 		tx.resizePools(next, sizeOf(next)-sizeOf(old))
 	}
 	delta := shareUse(next).plus(replicaUse(next, n)).minus(shareUse(old)).minus(replicaUse(old, n))
@@ -102,6 +102,10 @@ func (tx *txn) storeReplica(next *tarnv1.Replica) {
 	old, existed := mutable(tx.own, &tx.s.replicas).put(next)
 	if existed {
 		tx.s.states[stateOf(old)]--
+		if IsExtra(old) != IsExtra(next) {
+			tx.countReplica(old, -1)
+			tx.countReplica(next, 1)
+		}
 	} else {
 		tx.countReplica(next, 1)
 	}
@@ -129,7 +133,7 @@ func (tx *txn) countReplica(r *tarnv1.Replica, n int64) {
 		return
 	}
 	tx.addPool(r.GetHostId(), r.GetPool(), n*sizeOf(s), int(n))
-	tx.addUse(s.GetProjectId(), s.GetUserId(), s.GetShareTypeId(), replicaUse(s, n))
+	tx.addUse(s.GetProjectId(), s.GetUserId(), s.GetShareTypeId(), replicaUse(s, n*charge(r)))
 }
 
 func stateOf(r *tarnv1.Replica) int {

@@ -209,6 +209,7 @@ func checkActivation(f *tarnv1.Fencing, head uint64) *Error {
 }
 
 func (tx *txn) transferOwnership(s *tarnv1.Share, head uint64, notice *tarnv1.UserMessage) *tarnv1.Share {
+	tx.noteDisplacement(s)
 	next := changeShare(s)
 	f, own := next.GetFencing(), s.GetFencing().GetLoss()
 	if tx.s.minVersion >= Version9 {

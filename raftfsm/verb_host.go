@@ -28,6 +28,9 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	next.AdminState, next.DisabledReason = tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED, ""
 	next.CreatedAt, next.UpdatedAt = tx.now, nil
 	next.State, next.Purges, next.DrainTarget = tarnv1.HostState_HOST_STATE_UP, nil, nil
+	if tx.s.minVersion >= Version11 {
+		next.Evacuated, next.DrainMoves = old.GetEvacuated(), nil
+	}
 	clearHostOutput(next)
 	if !exists {
 		tx.putHost(next)
@@ -193,13 +196,24 @@ func (tx *txn) setHostAdminState(c *raftv1.SetHostAdminState) (*tarnv1.Host, *Er
 	if adminStateWord(c.GetAdminState()) == "unspecified" {
 		return nil, refuse(InvalidArgument, "admin_state", "must be one of enabled, disabled, draining")
 	}
-	if old.GetOffsite() && c.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {
-		return nil, refuse(FailedPrecondition, "admin_state", "an off-site host is not drained; create its replicas elsewhere, and delete these")
+	if err := CheckDrain(old); err != nil && c.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {
+		return nil, err
 	}
 	next := proto.CloneOf(old)
 	next.AdminState, next.DisabledReason, next.DrainEndsAddresses = c.GetAdminState(), c.GetReason(), c.GetEndAddresses()
 	next.DrainTarget = c.GetTarget()
+	if c.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED {
+		next.Evacuated = false
+	}
 	return tx.saveHost(old, next), nil
+}
+
+// CheckDrain returns why a host cannot be drained, or nil.
+func CheckDrain(h *tarnv1.Host) *Error {
+	if h.GetOffsite() {
+		return refuse(FailedPrecondition, "admin_state", "an off-site host is not drained; create its replicas elsewhere, and delete these")
+	}
+	return nil
 }
 
 func (tx *txn) removeHost(c *raftv1.RemoveHost) *Error {

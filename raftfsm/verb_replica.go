@@ -45,7 +45,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := tx.checkReplicable(s); err != nil {
 		return nil, err
 	}
-	if err := checkAdoption(s, asked); err != nil {
+	if err := cmp.Or(checkAdoption(s, asked), tx.checkMove(s, asked)); err != nil {
 		return nil, err
 	}
 	host, pool, err := tx.placement(asked)
@@ -61,7 +61,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := tx.checkMetadataFits(nil, asked.GetMetadata()); err != nil {
 		return nil, err
 	}
-	if err := tx.checkQuota(s, replicaUse(s, 1)); err != nil {
+	if err := tx.checkQuota(s, replicaUse(s, charge(asked))); err != nil {
 		return nil, err
 	}
 	if exists {
@@ -284,6 +284,7 @@ func (tx *txn) removeReplica(r *tarnv1.Replica) {
 	if s.GetFencing().GetOwnerReplicaId() != r.GetId() {
 		tx.purgeRules(s)
 		tx.forgetUnheard(s.GetId(), r.GetId())
+		tx.settleExtras(s, r)
 		if s, ok := tx.s.Share(s.GetId()); ok && tx.s.minVersion >= Version9 && r.GetLaunchedAt() != nil {
 			next := changeShare(s)
 			next.CopyRemovedAt = tx.now
@@ -330,12 +331,15 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 	return next, nil
 }
 
-// CheckNewReplica returns the refusal that one more replica of a share that is not writable would get
-// on any pool, or nil.
-func (v *View) CheckNewReplica(s *tarnv1.Share) *Error {
+// CheckNewReplica returns the refusal that the further replica asked would get on any pool, or nil. The second
+// replica of a writable share brings a third.
+func (v *View) CheckNewReplica(s *tarnv1.Share, asked *tarnv1.Replica) *Error {
 	tx := &txn{s: v.state}
-	if err := tx.checkReplicable(s); err != nil {
-		return err
+	switch len(Bricks(s)) {
+	case 0:
+		return cmp.Or(tx.checkReplicable(s), tx.checkQuota(s, replicaUse(s, charge(asked))))
+	case 1:
+		return tx.checkQuota(s, replicaUse(s, 2))
 	}
 	return tx.checkQuota(s, replicaUse(s, 1))
 }

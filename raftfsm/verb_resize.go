@@ -23,7 +23,7 @@ func (tx *txn) resizeShare(c *raftv1.ResizeShare) (*tarnv1.Share, *Error) {
 	}
 	next := changeShare(s)
 	next.PendingSizeGib, next.ResizeStatus, next.UpdatedAt = c.GetNewSizeGib(), running, tx.now
-	n := int64(tx.s.countReplicas(s.GetId()))
+	n := tx.s.charged(s.GetId())
 	grow := shareUse(next).plus(replicaUse(next, n)).minus(shareUse(s)).minus(replicaUse(s, n))
 	if err := tx.checkQuota(next, grow); err != nil {
 		return nil, err

@@ -215,6 +215,9 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 	if tx.s.minVersion >= Version9 {
 		r.KeepsEarlier = asked.GetKeepsEarlier()
 	}
+	if tx.s.minVersion >= Version11 {
+		r.SpareFor, r.MovesFrom, r.WantedZones, r.DisplacedInEpoch = asked.GetSpareFor(), asked.GetMovesFrom(), asked.GetWantedZones(), asked.GetDisplacedInEpoch()
+	}
 	if h.GetOffsite() {
 		r.Offsite, r.Keep, r.Container = offsiteSettings(asked.GetOffsite(), false), cmp.Or(r.GetKeep(), extraspec.OffsiteKeep), ""
 	} else if IsLocalCopy(asked) {

@@ -83,7 +83,7 @@ func (tx *txn) planSpecs(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err 
 	}
 	owner, _ := tx.owner(old)
 	next.HomeZone = homeZone(next, owner)
-	n := int64(tx.s.countReplicas(old.GetId()))
+	n := tx.s.charged(old.GetId())
 	return old, next, tx.checkQuota(next, replicaUse(next, n).minus(replicaUse(old, n)))
 }
 

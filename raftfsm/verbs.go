@@ -42,6 +42,7 @@ var verbs = map[string]verb{
 
 	"register_host":        withResult(baseVersion, (*txn).registerHost),
 	"set_host_admin_state": withResult(baseVersion, (*txn).setHostAdminState),
+	"set_host_evacuated":   withResult(Version11, (*txn).setHostEvacuated),
 	"remove_host":          noResult(baseVersion, (*txn).removeHost),
 	"end_host_shares":      noResult(Version9, (*txn).endHostShares),
 	"purge_divergent_copy": withResult(Version6, (*txn).purgeDivergentCopy),

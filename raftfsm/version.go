@@ -41,8 +41,11 @@ const (
 	// replica that may be away records its pool's GUID and the snapshots that it has to remove, and may take up an orphan.
 	// An adopted share records the copy that it is to get.
 	Version10 = 10
+	// Version11 adds spares, moves of copies, tarn:repair_after, evacuated hosts, the replicas to which a share fails
+	// back, and losses that end by themselves.
+	Version11 = 11
 	// CommandVersion is the newest version of Command that this build understands.
-	CommandVersion = Version10
+	CommandVersion = Version11
 )
 
 // VersionOf returns the command version that the cluster must have before cmd may be proposed. A
@@ -60,6 +63,9 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
+	if usesPlacement(cmd) {
+		return Version11
+	}
 	if slices.ContainsFunc(policiesOf(cmd), extraspec.UsesCalendar) || usesCopiesOf10(cmd) || usesBackup(cmd) {
 		return Version10
 	}

@@ -23,29 +23,18 @@ func homeZone(s *tarnv1.Share, owner *tarnv1.Replica) string {
 }
 
 // deletesSecondaries reports whether deleting a share may also delete its secondaries: it has no more
-// replicas than tarn:replicas asks for, and none is being adopted or unmanaged.
+// replicas than tarn:replicas asks for, apart from extra ones, and none is being adopted or unmanaged.
 func (s *state) deletesSecondaries(share *tarnv1.Share) bool {
-	staying := 0
+	staying, extra := 0, false
 	for r := range s.replicasOf(share.GetId()) {
 		if Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) {
 			return false
 		}
-		if r.GetStatus() != tarnv1.Status_STATUS_DELETING {
+		if IsExtra(r) {
+			extra = true
+		} else if r.GetStatus() != tarnv1.Status_STATUS_DELETING {
 			staying++
 		}
 	}
-	return WantedReplicas(share) > 0 && staying <= WantedReplicas(share)
-}
-
-// CheckReplicaQuota returns the refusal that one more replica of the share would get, together with its
-// companion if it brings one; nil for none.
-func (v *View) CheckReplicaQuota(s *tarnv1.Share) error {
-	more := int64(1)
-	if len(Bricks(s)) == 1 {
-		more = 2
-	}
-	if err := begin(v.state).checkQuota(s, replicaUse(s, more)); err != nil {
-		return err
-	}
-	return nil
+	return (extra || WantedReplicas(share) > 0) && staying <= max(WantedReplicas(share), 1)
 }

@@ -126,16 +126,17 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 	var unknown []*tarnv1.UnknownReplica
 	swept, under := true, o.Replicas.Revision()
 	for pool, p := range o.Pools {
+		taken := o.Replicas.Datasets() // a replica that is deleted during the listing may still be in it
 		seen, err := p.Whole(ctx)
 		if err != nil || seen.Named(p.Base) == nil {
 			swept, problems = false, append(problems, err)
 			continue
 		}
-		list, root, taken := seen.All, p.Base, o.Replicas.Datasets()
-		copies = append(copies, unassignedCopies(list, root, taken)...)
+		list, root, now := seen.All, p.Base, o.Replicas.Datasets()
+		copies = append(copies, unassignedCopies(list, root, now)...)
 		found[pool] = 0
 		for _, d := range list {
-			if id := replicaOf(d, root); id != "" && !taken[path.Join(root, id)] {
+			if id := replicaOf(d, root); id != "" && !taken[path.Join(root, id)] && !now[path.Join(root, id)] {
 				found[pool]++
 				unknown = append(unknown, inventory.UnknownOf(d))
 				if o.Replicas.Tended(path.Join(root, id)) { // assigned since the listing and perhaps exported, or its worker is still stopping

@@ -59,6 +59,9 @@ func (p Periods) Has(txg uint64) bool {
 // Lasting reports whether the last period has not ended.
 func (p Periods) Lasting() bool { return p.Has(math.MaxUint64) }
 
+// Unbroken reports whether the dataset has only ever been a copy.
+func (p Periods) Unbroken() bool { return slices.Equal(p, Always) }
+
 // Begin returns p with a new open period that starts after the given transaction group. If a period is
 // already open, it returns p unchanged.
 func (p Periods) Begin(after uint64) Periods {

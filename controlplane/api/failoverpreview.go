@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -18,14 +17,21 @@ func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailover
 	if err != nil {
 		return nil, err
 	}
-	h, err := hostByRef(v, req.GetId())
+	out, heard := &tarnv1.PreviewFailoverResponse{Zone: req.GetZone()}, s.lazyReports()()
+	sc, err := scopeOf(v, req.GetId(), req.GetZone())
 	if err != nil {
 		return nil, err
 	}
-	lost := reconcile.ForeseeHost(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), h.GetId())
-	out := &tarnv1.PreviewFailoverResponse{
-		HostId: h.GetId(), HostName: h.GetName(), Silent: lost.Silent, SilentFor: durationpb.New(lost.SilentFor),
-		TakeoverIn: durationpb.New(lost.TakeoverIn), MissingProof: lost.Missing, LostPools: lost.Pools,
+	var lost reconcile.LostHost
+	if sc.zone != "" {
+		lost = reconcile.ForeseeZone(s.Policy, v, heard, sc.zone, sc.hosts)
+	} else {
+		lost, out.HostId, out.HostName = reconcile.ForeseeHost(s.Policy, v, heard, sc.hosts[0].GetId()), sc.hosts[0].GetId(), sc.hosts[0].GetName()
+	}
+	out.Silent, out.SilentFor, out.LostPools = lost.Silent, durationpb.New(lost.SilentFor), lost.Pools
+	out.TakeoverIn, out.MissingProof = durationpb.New(lost.TakeoverIn), lost.Missing
+	if lost.Unheard > 0 {
+		out.UnheardFor = durationpb.New(lost.Unheard)
 	}
 	for _, f := range lost.Shares {
 		out.Shares = append(out.Shares, describeFailover(v, f))

@@ -59,7 +59,8 @@ func (s *hosts) expand(v *raftfsm.View, stored *tarnv1.Host, heard func() *obser
 		}
 	}
 	if h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {
-		h.DrainBlockers, h.DrainObstacles = reconcile.DrainPreview(s.Policy, v, heard(), stored)
+		drain := reconcile.PreviewDrain(s.Policy, v, heard(), stored)
+		h.DrainBlockers, h.DrainObstacles = drain.Blockers, drain.Obstacles
 	}
 	return h
 }
@@ -148,7 +149,7 @@ func (s *hosts) DrainHost(ctx context.Context, req *tarnv1.DisableHostRequest) (
 // ReplaceHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) ReplaceHost(ctx context.Context, req *tarnv1.ReplaceHostRequest) (*tarnv1.Host, error) {
 	r, err := workflow.FindReplacement(ctx, s.asCaller, req.GetId(), req.GetBy())
-	if err = cmp.Or(err, needsVersion8(s.State.View())); err != nil {
+	if err = cmp.Or(err, needsVersion(s.State.View(), raftfsm.Version8)); err != nil {
 		return nil, err
 	}
 	// The operator has chosen the place, so a share moves even if its service address cannot follow.
@@ -158,7 +159,7 @@ func (s *hosts) ReplaceHost(ctx context.Context, req *tarnv1.ReplaceHostRequest)
 	})
 }
 
-// drain begins the drain that verb describes. With dryRun it returns its blockers instead.
+// drain begins the drain that verb describes. With dryRun it returns its plan instead.
 func (s *hosts) drain(ctx context.Context, ref string, dryRun bool, verb *raftv1.SetHostAdminState) (*tarnv1.Host, error) {
 	verb.AdminState = tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
 	if !dryRun {
@@ -174,8 +175,11 @@ func (s *hosts) drain(ctx context.Context, ref string, dryRun bool, verb *raftv1
 	}
 	heard, supposed := s.lazyReports(), proto.CloneOf(stored)
 	supposed.AdminState, supposed.DrainEndsAddresses, supposed.DrainTarget = verb.GetAdminState(), verb.GetEndAddresses(), verb.GetTarget()
-	out := s.expand(v, stored, heard)
-	out.DrainBlockers, out.DrainObstacles = reconcile.DrainPreview(s.Policy, v, heard(), supposed)
+	if refusal := raftfsm.CheckDrain(stored); refusal != nil {
+		return nil, refusal
+	}
+	out, drain := s.expand(v, stored, heard), reconcile.PreviewDrain(s.Policy, v, heard(), supposed)
+	out.DrainBlockers, out.DrainObstacles, out.DrainMoves = drain.Blockers, drain.Obstacles, drain.Moves
 	return out, nil
 }
 

@@ -57,6 +57,9 @@ func (s *replicas) promotionObstacle(v *raftfsm.View, who gate.Caller, share *ta
 	if refusal := v.CheckPromotion(share, target, promoteCommand(who, share, req).GetPromoteReplica()); refusal != nil {
 		return refusal.Message
 	}
+	if owner, ok := v.Replica(share.GetFencing().GetOwnerReplicaId()); ok && !req.GetForce() { // the leader would cancel it at once
+		return reconcile.TreeObstacle(s.Soft.FreshReport(owner, time.Now()).GetTree())
+	}
 	return ""
 }
 
@@ -67,7 +70,7 @@ func (s *replicas) GetPromotion(ctx context.Context, req *tarnv1.GetPromotionReq
 	if err != nil {
 		return nil, err
 	}
-	if err := needsVersion8(v); err != nil {
+	if err := needsVersion(v, raftfsm.Version8); err != nil {
 		return nil, err
 	}
 	for share := range searchedShares(v, who, req.GetShareId()) {
@@ -119,10 +122,10 @@ func (c *core) promotionWithWait(v *raftfsm.View, who gate.Caller, share *tarnv1
 	return out
 }
 
-// needsVersion8 answers as an older node would while the cluster has one, so that a client has only one
+// needsVersion answers as an older node would while the cluster has one, so that a client has only one
 // case to handle.
-func needsVersion8(v *raftfsm.View) error {
-	if v.CommandVersion() >= raftfsm.Version8 {
+func needsVersion(v *raftfsm.View, version uint32) error {
+	if v.CommandVersion() >= version {
 		return nil
 	}
 	return connect.NewError(connect.CodeUnimplemented, errors.New("the method is served when all control-plane nodes are upgraded; `tarn status` names those that are not"))

@@ -5,10 +5,12 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -143,7 +145,11 @@ func (s *replicas) GetReplica(ctx context.Context, req *tarnv1.GetRequest) (*tar
 	if err != nil {
 		return nil, err
 	}
-	return s.replicaWithObservation(v, gate.From(ctx), r), nil
+	out := s.replicaWithObservation(v, gate.From(ctx), r)
+	if raftfsm.IsExtra(r) && gate.From(ctx).IsOperator() && s.checkLeading() == nil {
+		out.PlacementWait = reconcile.PlacementWait(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), r)
+	}
+	return out, nil
 }
 
 // ListReplicas implements tarnv1connect.ReplicaServiceHandler.

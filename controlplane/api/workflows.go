@@ -29,6 +29,11 @@ func (s *hosts) FailOverHost(ctx context.Context, req *tarnv1.FailOverHostReques
 	return workflow.FailOverHost(ctx, s.asCaller, req)
 }
 
+// FailOverZone implements tarnv1connect.HostServiceHandler.
+func (s *hosts) FailOverZone(ctx context.Context, req *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error) {
+	return workflow.FailOverZone(ctx, s.asCaller, req)
+}
+
 // ApplyShareType implements tarnv1connect.ShareTypeServiceHandler.
 func (s *shareTypes) ApplyShareType(ctx context.Context, req *tarnv1.ApplyShareTypePreviewRequest) (*tarnv1.ApplyShareTypePreviewResponse, error) {
 	return workflow.ApplyShareType(ctx, s.asCaller, req)

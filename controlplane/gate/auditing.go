@@ -34,7 +34,7 @@ func isDestructive(procedure string) bool {
 		return true
 	}
 	_, method, _ := strings.Cut(strings.TrimPrefix(procedure, "/"), "/")
-	for _, verb := range []string{"Delete", "Purge", "Reset", "Promote", "Remove", "Unmanage", "Shrink", "Revoke", "CreateUser", "Dismiss", "SoftDelete", "Revert", "TakeOver", "ReplaceHost", "Leave"} {
+	for _, verb := range []string{"Delete", "Purge", "Reset", "Promote", "Remove", "Unmanage", "Shrink", "Revoke", "CreateUser", "Dismiss", "SoftDelete", "Revert", "TakeOver", "ReplaceHost", "Rebalance", "Leave"} {
 		if strings.HasPrefix(method, verb) {
 			return true
 		}

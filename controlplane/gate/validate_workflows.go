@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/proto/tarn/v1/tarnv1connect"
 )
 
 // addWorkflowRules adds the rules for the methods that take several steps, and for reading promotions.
@@ -13,6 +14,7 @@ func addWorkflowRules(r rules) {
 		c.name("id", m.GetId())
 		c.name("by", m.GetBy())
 	})
+	on(r, (*checker).moves)
 	on(r, (*checker).replication)
 	on(r, func(c *checker, m *tarnv1.GetPromotionRequest) {
 		c.id("op_id", m.GetOpId())
@@ -44,6 +46,35 @@ func (c *checker) failover(m *tarnv1.FailOverHostRequest) {
 		if consent.GetHeadGuid() == 0 {
 			c.fail(at+"head_guid", "is required: without it the loss has no limit")
 		}
+	}
+}
+
+func (c *checker) hostOrZone(field, host, zone string) {
+	if zone == "" {
+		c.name(field, host)
+	} else if host != "" {
+		c.fail("zone", "excludes %s", field)
+	}
+}
+
+// maxMoves limits the moves of one request, so that it ends before its timeout.
+const maxMoves = 256
+
+func (c *checker) moves(m *tarnv1.MoveSharesRequest) {
+	if c.procedure != tarnv1connect.HostServiceRebalanceProcedure {
+		c.hostOrZone("host_id", m.GetHostId(), m.GetZone())
+	} else if m.GetHostId()+m.GetZone() != "" {
+		c.fail("zone", "Rebalance takes no host and no zone")
+	}
+	if n := len(m.GetMoves()); n > maxMoves || n > 0 && m.GetDryRun() {
+		c.fail("moves", "has %d entries; at most %d are allowed, and none with dry_run", n, maxMoves)
+		return
+	}
+	for i, move := range m.GetMoves() {
+		at := fmt.Sprintf("moves[%d].", i)
+		c.id(at+"id", move.GetId())
+		c.id(at+"share_id", move.GetShareId())
+		c.id(at+"from_replica_id", move.GetFromReplicaId())
 	}
 }
 

@@ -30,7 +30,7 @@ var serviceDetail = view[host]{
 	{name: "host", of: func(_ *call, h host) any { return backendOf(h) }},
 	{name: "zone", of: func(_ *call, h host) any { return h.GetAvailabilityZone() }},
 	{name: "status", of: func(_ *call, h host) any {
-		if h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED {
+		if !isDisabled(h) {
 			return "enabled"
 		}
 		return "disabled"
@@ -42,9 +42,11 @@ var serviceDetail = view[host]{
 }
 
 var serviceSummary = serviceDetail.pick("host", "binary", "status", "disabled_reason", "ensuring").with(
-	field[host]{name: "disabled", span: span{until: 82}, of: func(_ *call, h host) any {
-		return h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED
-	}})
+	field[host]{name: "disabled", span: span{until: 82}, of: func(_ *call, h host) any { return isDisabled(h) }})
+
+func isDisabled(h host) bool {
+	return h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED || h.GetEvacuated()
+}
 
 var hostStates = enumNames(tarnv1.HostState_name, "HOST_STATE_")
 

@@ -97,7 +97,7 @@ func compare(v *raftfsm.View, announced, present []*tarnv1.Problem) (c changes) 
 		case current[t], current[many], t.kind == noLeader && exists[noLeader]:
 		case t == many && counts[t.kind] > 0:
 			c.split = true
-		case obscured(v, p), t == many && exists[t.kind]:
+		case obscured(v, p), t == many && exists[t.kind], exists[tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN] && mayBeInZone(v, p):
 			if counts[t.kind]++; counts[t.kind] <= 2*maxTracked {
 				c.announced = append(c.announced, p)
 			}
@@ -118,29 +118,37 @@ func renewed(announced *tarnv1.Problem, present []*tarnv1.Problem) bool {
 // obscured reports whether a problem depends on a host that is down. Such a problem does not begin, since
 // it only follows from that; and it does not end, since the leader cannot see whether it has.
 func obscured(v *raftfsm.View, p *tarnv1.Problem) bool {
-	down := func(id string) bool {
-		h, _ := v.Host(id)
-		return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN
-	}
 	id, kind := p.GetResource().GetId(), p.GetKind()
 	switch p.GetResource().GetKind() {
 	case tarnv1.ResourceKind_RESOURCE_KIND_HOST, tarnv1.ResourceKind_RESOURCE_KIND_POOL:
-		return down(id) && !slices.Contains([]tarnv1.ProblemKind{
+		return isDown(v, id) && !slices.Contains([]tarnv1.ProblemKind{
 			tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED,
 		}, kind)
 	case tarnv1.ResourceKind_RESOURCE_KIND_SHARE:
 		s, _ := v.Share(id)
 		owner, _ := v.Replica(s.GetFencing().GetOwnerReplicaId())
-		return kind == tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED && down(owner.GetHostId())
+		return kind == tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED && isDown(v, owner.GetHostId())
 	case tarnv1.ResourceKind_RESOURCE_KIND_REPLICA:
 		r, _ := v.Replica(id)
 		s, _ := v.Share(r.GetShareId())
 		source, _ := v.Replica(s.GetFencing().GetOwnerReplicaId())
-		return down(r.GetHostId()) || down(source.GetHostId()) && slices.Contains([]tarnv1.ProblemKind{
+		return isDown(v, r.GetHostId()) || isDown(v, source.GetHostId()) && slices.Contains([]tarnv1.ProblemKind{
 			tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING,
 		}, kind)
 	}
 	return false
+}
+
+func isDown(v *raftfsm.View, hostID string) bool {
+	h, _ := v.Host(hostID)
+	return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN
+}
+
+// mayBeInZone reports whether an announced problem may have become a part of a lost zone's, and has not ended.
+func mayBeInZone(v *raftfsm.View, p *tarnv1.Problem) bool {
+	id := p.GetResource().GetId()
+	return p.GetResource() == nil || p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN || isDown(v, id) ||
+		slices.ContainsFunc(v.ReplicasOfShare(id), func(r *tarnv1.Replica) bool { return isDown(v, r.GetHostId()) })
 }
 
 // addFailovers adds the forced promotions that completed after the audit record seq, those that lost
@@ -175,13 +183,17 @@ func failover(v *raftfsm.View, s *tarnv1.Share, rec *tarnv1.AuditRecord, loss *t
 			text += " to " + h.GetName()
 		}
 	}
+	fate := "may be lost"
+	if loss.GetBound() == "exact" {
+		fate = "are lost"
+	}
 	switch {
 	case raftfsm.NothingLost(loss):
 		text += ": nothing was lost"
 	case loss.GetKeptCreatedAt() == nil:
-		text += ": writes that had not reached the copy are lost"
+		text += ": writes that had not reached the copy " + fate
 	default:
-		text += ": writes after " + loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339) + " are lost"
+		text += ": writes after " + loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339) + " " + fate
 	}
 	if loss.GetMember() != "" {
 		text += " in its member " + quoted(loss.GetMember()) + ", which has lost most"

@@ -76,7 +76,7 @@ func (c changes) summary() string {
 	if n := len(c.failovers); n == 1 {
 		parts = append(parts, headline(c.failovers[0].GetText()))
 	} else if n > 1 {
-		parts = append(parts, fmt.Sprintf("%d shares failed over, %d with lost writes", n, c.losses))
+		parts = append(parts, fmt.Sprintf("%d shares failed over, %d may have lost writes", n, c.losses))
 	}
 	problems, describe := c.began, func(p *tarnv1.Problem) string { return headline(p.GetText()) }
 	switch {

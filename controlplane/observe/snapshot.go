@@ -3,6 +3,7 @@ package observe
 import (
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -173,6 +174,10 @@ func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 
 		KeyFileMissing:      r.Report.GetKeyFileMissing(),
 		DifferingProperties: r.Report.GetDifferingProperties(),
+	}
+	if o.GetHistory().GetList() != nil { // it is long, and only for the leader
+		o.History = proto.CloneOf(o.GetHistory())
+		o.History.List = nil
 	}
 	if r.current() && r.Report.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE {
 		o.Lag = durationpb.New(r.lag + max(0, now.Sub(r.lagAt)))

@@ -61,6 +61,8 @@ type HostSeen struct {
 	SessionID string
 	// At is when the last report arrived.
 	At time.Time
+	// BackAt is since when the host has reported to this leader without a gap, and has not regained a lost pool.
+	BackAt time.Time
 	// Full is true once a full report has arrived in this session and leadership.
 	Full                bool
 	FenceClass          tarnv1.FenceClass
@@ -192,6 +194,9 @@ func (s *State) Report(req *tarnv1.ReportRequest, now time.Time) (wantFull bool)
 		return !old.Full
 	}
 	host := newHostSeen(old, req, now)
+	if host.BackAt = now; old != nil && now.Sub(old.At) <= s.cfg.TTL && len(host.LostPools) >= len(old.LostPools) {
+		host.BackAt = old.BackAt
+	}
 	s.storeReplicas(host.HostID, req, now) // first, because this report confirms no earlier one that it replaces
 	s.hosts[host.HostID] = host
 	routine := req.GetRestUnchanged() && s.sameHost(old, host)

@@ -46,10 +46,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1 || waits {
 		return
 	}
-	if (len(replicas) < wanted || slices.ContainsFunc(replicas, raftfsm.MayBeAway)) && wanted > 0 && t.shortfall()(s) != nil {
-		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, about: aboutShare(s), command: "tarn runbook share without a copy"},
-			"%s has %d of the %d replicas that tarn:replicas asks for: %s. See `tarn runbook share without a copy`.", t.shareText(s), len(replicas), wanted, ended(t.shortfall()(s).Error()))
-	} else if !complete {
+	if !t.checkPromise(s, replicas) && !complete {
 		t.addNoCopy(s, owner, copies)
 	}
 	if complete {

@@ -57,7 +57,9 @@ func newTally(in Input, out *tarnv1.ClusterStatus) *tally {
 	t := &tally{Input: in, out: out, now: time.Now(), unserved: unserved{}, told: map[groupProblem]bool{}}
 	t.names = sync.OnceValue(t.shareNames)
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return in.Soft.Snapshot(t.now, in.Leases) })
-	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share) error { return reconcile.Shortfalls(in.View, t.heard()) })
+	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share, []*tarnv1.Replica) reconcile.Shortfall {
+		return reconcile.Shortfalls(in.View, t.heard())
+	})
 	return t
 }
 
@@ -66,8 +68,10 @@ func (t *tally) checkAll() {
 	v, who := t.View, t.Who
 	switch who.Grant {
 	case gate.Operator:
+		t.findLostZones()
 		t.checkMachines()
 		t.checkShares(v.Shares())
+		t.checkZones()
 		t.checkLeftovers()
 		t.checkReceivers()
 		t.checkTokens()
@@ -83,14 +87,17 @@ type tally struct {
 	Input
 	out *tarnv1.ClusterStatus
 	now time.Time
-	// heard returns a snapshot of all reports, shortfall a function that says why a share cannot get more
-	// replicas, and names the result of shareNames. They cost time in proportion to the cluster, so they are
+	// heard returns a snapshot of all reports, shortfall a function that compares a share with its
+	// promise, and names the result of shareNames. They cost time in proportion to the cluster, so they are
 	// computed on first use.
 	heard     func() *observe.Snapshot
-	shortfall func() func(*tarnv1.Share) error
+	shortfall func() func(*tarnv1.Share, []*tarnv1.Replica) reconcile.Shortfall
 	names     func() map[string]int
 	problems  List
 	unserved  unserved
+	// zones has the hosts of each zone, and lost the zones that are down. Only operators get them.
+	zones map[string][]*tarnv1.Host
+	lost  map[string]*lostZone
 	// divergent is the newest divergent copy so far.
 	divergent *tarnv1.DivergentCopy
 	// group is that of the share that is being checked, and told has the groups' problems so far.
@@ -108,6 +115,7 @@ func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
 		t.checkShare(s)
 		t.checkServing(s, serving)
 		t.checkCopies(s, replicas)
+		t.noteLoneShare(s, replicas)
 		for _, r := range replicas {
 			t.checkReplica(s, r, serving)
 		}
@@ -126,6 +134,9 @@ type finding struct {
 }
 
 func (t *tally) addProblem(f finding, format string, args ...any) {
+	if t.followsFromZone(f) {
+		return
+	}
 	if once := (groupProblem{t.group, f.kind}); t.group != "" {
 		if t.told[once] {
 			return

@@ -34,7 +34,7 @@ func (t *tally) checkMachines() {
 
 func (t *tally) checkHost(h *tarnv1.Host) {
 	name, about := h.GetName(), aboutHost(h)
-	if h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED {
+	if h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED || h.GetEvacuated() {
 		t.out.HostsDisabled++
 	}
 	if h.GetCapabilities()["nfs_server"] == "false" {
@@ -56,7 +56,11 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 		if heard {
 			f.since = timestampOrNil(seen.At)
 		}
-		t.addProblem(f, "host %s is down: its agent has stopped reporting. Start the agent. If the host is lost for good, run `tarn host replace %[1]s --to HOST` or `tarn host drain %[1]s`.", name)
+		alone := ""
+		if zone := h.GetAvailabilityZone(); len(t.zones[zone]) == 1 && zone != name {
+			alone = " Zone " + zone + " has no other host."
+		}
+		t.addProblem(f, "host %s is down: its agent has stopped reporting.%s Start the agent. If the host is lost for good, run `tarn host replace %[1]s --to HOST` or `tarn host drain %[1]s`.", name, alone)
 		return
 	}
 	t.out.HostsUp++

@@ -36,6 +36,7 @@ const (
 // kinds lists all kinds, the most important first.
 var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, critical, "TarnNoLeader", "TarnNoLeader"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN, critical, AnyAlert, "Lost zone"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, critical, "TarnUnknownReplicas", "TarnUnknownReplicas"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, critical, "TarnShareNotServed", "TarnShareNotServed"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED, critical, "TarnAutoFailoverBlocked", "TarnAutoFailoverBlocked"},
@@ -59,6 +60,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, warning, AnyAlert, "TarnReplicationFailing"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, warning, AnyAlert, "Share without a copy"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, warning, AnyAlert, "Share without a copy"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SHARED_ZONE, warning, AnyAlert, "Two replicas in one zone"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, warning, "TarnReplicaLagging", "TarnReplicaLagging"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_POOL_NEARLY_FULL, warning, "TarnPoolNearlyFull", "TarnPoolNearlyFull"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_RULE_FAILED, warning, AnyAlert, "TarnProblem"},

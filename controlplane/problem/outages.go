@@ -63,6 +63,9 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 }
 
 func (t *tally) addOutage(owner *tarnv1.Replica, s *tarnv1.Share, why *tarnv1.Serving) {
+	if t.countInZone(tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, s, owner) {
+		return
+	}
 	var host *tarnv1.Host
 	if t.Who.IsOperator() {
 		host, _ = t.View.Host(owner.GetHostId())
@@ -164,7 +167,10 @@ func (t *tally) checkLosses(s *tarnv1.Share) {
 	if losses := s.GetLosses(); len(losses) > 0 {
 		t.out.Losses += int32(len(losses))
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, about: aboutShare(s), since: losses[0].GetAt(), command: "tarn share acknowledge-loss " + s.GetId()}
-		t.addProblem(f, "%s lost writes: it was taken over by force before they were copied. Run `tarn share show %s` to see which, and then `tarn share acknowledge-loss %[2]s`.",
-			t.shareText(s), t.shareRef(s))
+		fact := "%s may have lost writes: it was taken over by force. If its former host comes back without other writes, this ends by itself."
+		if slices.ContainsFunc(losses, func(l *tarnv1.Loss) bool { return t.View.IsCertain(s, l) }) {
+			fact = "%s lost writes: it was taken over by force before they were copied."
+		}
+		t.addProblem(f, fact+" Run `tarn share show %s` to see which, and then `tarn share acknowledge-loss %[2]s`.", t.shareText(s), t.shareRef(s))
 	}
 }

@@ -47,7 +47,7 @@ func TestNewsNameWhatHasChanged(t *testing.T) {
 
 // TestNewsHaveTheNextOfADrain: shares that wait for their turn need no round over all.
 func TestNewsHaveTheNextOfADrain(t *testing.T) {
-	const shares = preparesAtOnce + 2
+	const shares = PreparesAtOnce + 2
 	w := newWorld(t)
 	for _, name := range []string{"a", "b"} {
 		w.addHost(name, "z-"+name, tarnv1.FenceClass_FENCE_CLASS_HELPER)
@@ -67,7 +67,7 @@ func TestNewsHaveTheNextOfADrain(t *testing.T) {
 			w.apply(cmd)
 		}
 		last.note(r)
-		if prepared := len((&round{view: w.fsm.View()}).promotingShares()); prepared > preparesAtOnce+stopsAtOnce {
+		if prepared := len((&round{view: w.fsm.View()}).promotingShares()); prepared > PreparesAtOnce+stopsAtOnce {
 			t.Fatalf("%d promotions run at the same time", prepared)
 		}
 		w.now = w.now.Add(tick)
@@ -79,7 +79,7 @@ func TestNewsHaveTheNextOfADrain(t *testing.T) {
 		last = lastRound{}
 		look()
 	}
-	if queued := len(last.queued["a"]); queued != shares-preparesAtOnce {
+	if queued := len(last.queued["a"]); queued != shares-PreparesAtOnce {
 		t.Fatalf("%d shares wait for their turn", queued)
 	}
 	for range 200 {

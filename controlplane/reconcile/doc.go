@@ -3,7 +3,7 @@
 // Loop runs Step on the leader.
 //
 // It decides when a replica counts as in_sync, how a promotion advances, which data a failover lost,
-// how a host is drained and how often a measurement is written to the log. It may import raftfsm (its
+// where replicas are added and removed, and how often a measurement is written to the log. It may import raftfsm (its
 // View), controlplane/schedule, observe and assignment, and the proto packages.
 //
 // It guarantees that an unchanged cluster yields no command, so the log grows with decisions and not

@@ -1,6 +1,8 @@
 package reconcile
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,72 +11,70 @@ import (
 	"tarn/controlplane/schedule"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
-// DrainBlockers returns the reasons why the drain of a host is waiting: one sentence for each replica,
-// in the order of the shares. It is empty if the host is not draining.
-func DrainBlockers(policy Policy, view *raftfsm.View, observed *observe.Snapshot, hostID string) []string {
-	h, _ := view.Host(hostID)
-	if !draining(h) {
-		return nil
-	}
-	blockers, _ := DrainPreview(policy, view, observed, h)
-	return blockers
+// Drain is the state of a host's drain.
+type Drain struct {
+	// Blockers has a sentence for each replica that waits, in the order of the shares. Obstacles are those that need
+	// an operator.
+	Blockers, Obstacles []string
+	// Moves says where each replica goes. It includes the obstacles that are still to come.
+	Moves []*tarnv1.PlannedMove
 }
 
-// DrainPreview is like DrainBlockers, but uses the given record of the host in place of the stored
-// one, so it also serves a drain that has not begun. obstacles are the blockers that need an operator.
-func DrainPreview(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host) (blockers, obstacles []string) {
+// PreviewDrain returns the state of a drain. It uses the given record of the host in place of the stored one, so it
+// also serves a drain that has not begun.
+func PreviewDrain(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host) (out Drain) {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, supposed: host}
-	hostID := host.GetId()
-	blockers = r.pendingDeletions(hostID)
-	obstacles = slices.Clone(blockers)
-	for _, shareID := range r.sharesOn(hostID) {
-		for _, step := range r.drainPlan(shareID) {
-			if leaving, ok := view.Replica(step.Leaving); !ok || leaving.GetHostId() != hostID {
-				continue
-			}
-			if step.Action == schedule.DrainCreate {
-				if err := r.checkSuccessor(shareID, step.Leaving); err != nil {
-					step = schedule.DrainStep{NeedsOperator: true, Reason: fmt.Sprintf("replica %s has nowhere to go: %v", step.Leaving, err)}
+	out.Blockers = r.pendingDeletions(host.GetId())
+	out.Obstacles = slices.Clone(out.Blockers)
+	shares := map[string]bool{}
+	for rep := range view.ReplicasOnHost(host.GetId()) {
+		shares[rep.GetShareId()] = true
+	}
+	for _, id := range slices.Sorted(maps.Keys(shares)) {
+		share, _ := view.Share(id)
+		if l := r.layoutOf(r.facts(share)); l != nil {
+			for _, s := range l.plan() {
+				if s.old.GetHostId() == host.GetId() {
+					out.add(l, s)
 				}
 			}
-			if step.Action == schedule.DrainWait {
-				blockers = append(blockers, step.Reason)
-			}
-			if step.NeedsOperator {
-				obstacles = append(obstacles, step.Reason)
-			}
 		}
 	}
-	return blockers, obstacles
+	return out
 }
 
-// checkSuccessor returns why no replica can be made in the place of leaving, or nil.
-func (r *round) checkSuccessor(shareID, leaving string) error {
-	if share, _ := r.view.Share(shareID); !raftfsm.Mirrored(share) {
-		if refusal := r.view.CheckNewReplica(share); refusal != nil {
-			return refusal
+func (d *Drain) add(l *layout, s step) {
+	if s.action == actWait {
+		text := fmt.Sprintf("share %s (%s) %s", l.share.GetName(), l.share.GetId(), explain(s.why))
+		if d.Blockers = append(d.Blockers, text); s.stuck {
+			d.Obstacles = append(d.Obstacles, text)
 		}
 	}
-	_, err := r.placeFor(leaving)
-	return err
+	if s.action == actCreate {
+		l.charge(s.site)
+	}
+	if why := l.keepsOwnHistory(s.old); why != "" && !s.stuck {
+		s.why, s.stuck = l.blockedByHistory(s.old, why).why, true
+	}
+	d.Moves = append(d.Moves, l.describe(s))
 }
 
-// pendingDeletions returns a blocker for each replica that is already replaced but waits for a silent
-// host to delete it.
-func (r *round) pendingDeletions(hostID string) []string {
-	if _, silent := r.hostSilence(hostID); !silent || r.givenUp(hostID) {
-		return nil
-	}
-	h, _ := r.view.Host(hostID)
-	var out []string
+// pendingDeletions returns a blocker for each replica that is already replaced, but that its host does not delete.
+func (r *round) pendingDeletions(hostID string) (out []string) {
+	_, silent := r.hostSilence(hostID)
 	for rep := range r.view.ReplicasOnHost(hostID) {
-		if deleting(rep) {
-			out = append(out, fmt.Sprintf("replica %s is replaced, and waits for %s, which is not heard of: `tarn replica delete %[1]s --force` does not wait for it", rep.GetId(), h.GetName()))
+		switch _, poolLost := r.poolLost(rep); {
+		case !deleting(rep) || r.givenUp(hostID):
+		case poolLost:
+			out = append(out, fmt.Sprintf("replica %s is replaced, and waits for its pool, which is lost: `tarn replica delete %[1]s --force` does not wait for it", rep.GetId()))
+		case silent:
+			out = append(out, fmt.Sprintf("replica %s is replaced, and waits for %s, which is not heard of: `tarn replica delete %[1]s --force` does not wait for it", rep.GetId(), r.hostName(rep)))
+		case rep.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING:
+			out = append(out, fmt.Sprintf("replica %s is replaced, and its host cannot delete it: `tarn replica show %[1]s` says why", rep.GetId()))
 		}
 	}
 	return out
@@ -82,111 +82,6 @@ func (r *round) pendingDeletions(hostID string) []string {
 
 func draining(h *tarnv1.Host) bool {
 	return h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
-}
-
-// stepDrains proposes the next step for every replica on a draining host, among the shares of this
-// round.
-func (r *round) stepDrains() {
-	var shares []string
-	for h := range r.view.Hosts() {
-		switch {
-		case !draining(h):
-		case r.news == nil:
-			shares = append(shares, r.sharesOn(h.GetId())...)
-		case shares == nil:
-			shares = slices.Collect(maps.Keys(r.news))
-		}
-	}
-	slices.Sort(shares)
-	for _, id := range slices.Compact(shares) {
-		for _, step := range r.drainPlan(id) {
-			r.drainStep(id, step)
-		}
-		r.finishGivenUp(id)
-	}
-}
-
-func (r *round) sharesOn(hostID string) []string {
-	seen := make(map[string]struct{})
-	for rep := range r.view.ReplicasOnHost(hostID) {
-		seen[rep.GetShareId()] = struct{}{}
-	}
-	return slices.Sorted(maps.Keys(seen))
-}
-
-func (r *round) drainPlan(shareID string) []schedule.DrainStep {
-	share, ok := r.view.Share(shareID)
-	if !ok || raftfsm.IsMember(share) {
-		return nil
-	}
-	if raftfsm.Mirrored(share) {
-		return r.planMirrorDrain(share)
-	}
-	f := share.GetFencing()
-	plan := schedule.DrainShare{
-		ShareID: shareID, Name: share.GetName(), ReplicationType: share.GetReplicationType(),
-		Promoting: raftfsm.Unsettled(share) || f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_ACTIVE || f.GetPreparing() != nil && !f.GetPreparing().GetCancelled(),
-	}
-	for _, rep := range r.facts(share).atHome() {
-		h := r.hostForDrain(rep.GetHostId())
-		_, silent := r.hostSilence(rep.GetHostId())
-		state, _ := r.view.WorstCopy(share, rep)
-		plan.Replicas = append(plan.Replicas, schedule.DrainReplica{
-			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
-			Down: silent || h.GetState() != tarnv1.HostState_HOST_STATE_UP, Owner: f.GetOwnerReplicaId() == rep.GetId(),
-			Status: rep.GetStatus(), State: state, Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.hasKey(rep) && !raftfsm.IsBackup(share),
-			Unreachable: r.view.ReplicaUnreachable(share, rep), Targeted: h.GetDrainTarget() != nil, Successor: r.replicaOnTarget(rep).GetId(),
-		})
-	}
-	steps := schedule.PlanDrain(plan)
-	for i := range steps {
-		if raftfsm.IsBackup(share) && steps[i].Leaving == f.GetOwnerReplicaId() {
-			steps[i] = r.sourceStays(share)
-		}
-		if r.endsAddress(share, steps[i]) {
-			leaving, _ := r.view.Replica(steps[i].Leaving)
-			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, NeedsOperator: true, Reason: fmt.Sprintf(
-				"share %s (%s) stays: it could only move into another subnet, where its service address %s ends; `tarn host drain %s --end-addresses` agrees to that",
-				share.GetName(), shareID, share.GetServiceAddress().GetAddress(), r.hostName(leaving))}
-		}
-		if steps[i].Action == schedule.DrainDelete {
-			rep, _ := r.view.Replica(steps[i].ReplicaID)
-			if why := r.losesHistory(share, rep); why != "" {
-				steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, NeedsOperator: true, Reason: fmt.Sprintf(
-					"share %s (%s) waits: replica %s %s; `tarn replica delete %[3]s` gives them up, `tarn replica unmanage %[3]s` keeps them in a dataset",
-					share.GetName(), shareID, rep.GetId(), why)}
-			}
-		}
-		if steps[i].Action == schedule.DrainPromote && share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING {
-			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf("share %s (%s) waits for the end of its revert", share.GetName(), shareID)}
-		}
-		if steps[i].Action == schedule.DrainPromote && r.inDrainPause(f) && !r.skipsPause(f) {
-			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
-				"share %s (%s) waits: its write permission changed less than %s ago", share.GetName(), shareID, r.policy.DrainPause)}
-		}
-	}
-	return append(steps, r.localCopiesStay(share)...)
-}
-
-// sourceStays returns the step for the source of a backup on a draining host.
-func (r *round) sourceStays(backup *tarnv1.Share) schedule.DrainStep {
-	source, _ := r.view.Replica(backup.GetFencing().GetOwnerReplicaId())
-	way := "delete or unmanage its copies, and then `tarn share unmanage " + backup.GetId() + "` ends it"
-	if _, silent := r.hostSilence(source.GetHostId()); silent {
-		way = display.LostSource(backup.GetId())
-	}
-	return schedule.DrainStep{Leaving: source.GetId(), NeedsOperator: true, Reason: "backup " + backup.GetName() + " stays, because its source never moves: " + way}
-}
-
-// localCopiesStay returns a step for each local copy on a draining host. Only a person can choose another disk for it.
-func (r *round) localCopiesStay(share *tarnv1.Share) (steps []schedule.DrainStep) {
-	for _, rep := range r.view.ReplicasOfShare(share.GetId()) {
-		if raftfsm.IsLocalCopy(rep) && !raftfsm.IsGoing(rep) && draining(r.hostForDrain(rep.GetHostId())) {
-			steps = append(steps, schedule.DrainStep{Leaving: rep.GetId(), NeedsOperator: true, Reason: fmt.Sprintf(
-				"the local copy of share %s (%s) stays: `tarn replica delete %s` gives it up, `tarn replica unmanage %[3]s` keeps it in a dataset", share.GetName(), share.GetId(), rep.GetId())})
-		}
-	}
-	return steps
 }
 
 // hostForDrain returns a host's record; in a preview, the supposed record of the previewed host.
@@ -198,22 +93,158 @@ func (r *round) hostForDrain(hostID string) *tarnv1.Host {
 	return h
 }
 
-// endsAddress reports whether a step would cost a share its service address without an operator's
-// consent.
-func (r *round) endsAddress(share *tarnv1.Share, step schedule.DrainStep) bool {
-	leaving, _ := r.view.Replica(step.Leaving)
-	if share.GetShareNetworkId() == "" || step.Leaving != share.GetFencing().GetOwnerReplicaId() || r.hostForDrain(leaving.GetHostId()).GetDrainEndsAddresses() {
-		return false
+// moveOff returns the next step for a replica that leaves: make its heir, wait for that, promote it, delete the old one.
+func (l *layout) moveOff(rep *tarnv1.Replica) step {
+	if s, stays := l.cannotLeave(rep); stays {
+		return s
 	}
-	switch step.Action {
-	case schedule.DrainCreate:
-		place, err := r.placeFor(step.Leaving)
-		return err == nil && r.view.EndsAddress(share, nil, place.Zone)
-	case schedule.DrainPromote:
-		target, _ := r.view.Replica(step.ReplicaID)
-		return r.view.EndsAddress(share, target, "")
+	heir := l.heir(rep)
+	if heir == nil {
+		return l.succeed(rep)
 	}
-	return false
+	var s step
+	switch {
+	case l.lost(heir):
+		s = l.waits("for %s, which has replica %s in the place of %s and is not heard of", l.hostName(heir), heir.GetId(), rep.GetId())
+	case !l.good(heir):
+		s = l.waits("for replica %s, which takes the place of %s, to be in_sync", heir.GetId(), rep.GetId())
+		s.stuck = heir.GetStatus() == tarnv1.Status_STATUS_ERROR
+	case rep == l.owner:
+		heir = cmp.Or(l.find(func(o *tarnv1.Replica) bool { return l.onTarget(rep, o) && o != rep && l.good(o) }), heir)
+		s = l.handOver(heir)
+	case l.lost(rep) && !draining(l.hostForDrain(rep.GetHostId())):
+		s = l.waits("for %s, which has replica %s and is not heard of", l.hostName(rep), rep.GetId())
+	default:
+		s = l.remove(rep, heir)
+	}
+	s.heir = heir
+	return s
+}
+
+// cannotLeave returns the step for a replica that no heir would release.
+func (l *layout) cannotLeave(rep *tarnv1.Replica) (_ step, stays bool) {
+	id := l.share.GetId()
+	switch status := rep.GetStatus(); {
+	case rep == l.owner && raftfsm.IsBackup(l.share.Share) && l.lost(rep):
+		return l.blocked("is a backup, and stays because its source never moves: %s", display.LostSource(id)), true
+	case rep == l.owner && raftfsm.IsBackup(l.share.Share):
+		return l.blocked("is a backup, and stays because its source never moves: delete or unmanage its copies, and then `tarn share unmanage %s` ends it", id), true
+	case l.share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED:
+		return l.blocked("is not replicated, so tarn cannot move it: allow that with `tarn share set %s --replication-type dr`, or delete it", id), true
+	case rep == l.owner && l.lost(rep) && len(l.home) == 1:
+		return l.blocked("has its only replica on this host, which is down: it is served again when the host is back, or given up with `tarn share delete %s --force`", id), true
+	case rep == l.owner && l.lost(rep) && !l.foreseesFailover():
+		return l.blocked("has its active replica on this host, which is down: `tarn host failover %s` takes over what it served", l.hostName(rep)), true
+	case status == tarnv1.Status_STATUS_MANAGE_STARTING || status == tarnv1.Status_STATUS_MANAGE_ERROR:
+		s := l.blocked("has a dataset here that is still being adopted: wait, or unmanage it")
+		s.stuck = status == tarnv1.Status_STATUS_MANAGE_ERROR
+		return s, true
+	}
+	return step{}, false
+}
+
+// foreseesFailover reports whether this is the preview of a replacement that begins with a failover of the share.
+func (l *layout) foreseesFailover() bool {
+	stored, _ := l.view.Host(l.owner.GetHostId())
+	return l.supposed != stored && l.supposed.GetId() == stored.GetId() && l.supposed.GetDrainTarget() != nil && l.chooseTarget(l.share).Target != nil
+}
+
+// heir returns the replica that takes the place of rep, or nil. That is one that was made for it, or one too many on the
+// target of its drain. A replica that the share needs anyway is no heir.
+func (l *layout) heir(rep *tarnv1.Replica) *tarnv1.Replica {
+	wanted := raftfsm.WantedReplicas(l.share.Share)
+	made := func(o *tarnv1.Replica) bool {
+		return madeFor(o, rep) && !l.leaves(o) && !l.abandoned(o) && (o.GetSpareFor() != rep.GetId() || !l.lost(o))
+	}
+	if there := l.find(func(o *tarnv1.Replica) bool { return made(o) && l.onTarget(rep, o) }); there != nil || l.goesToTarget(rep) {
+		return there
+	}
+	enough := wanted > 0 && len(l.all(func(o *tarnv1.Replica) bool { return l.good(o) && !l.leaves(o) })) >= wanted
+	return cmp.Or(
+		l.find(func(o *tarnv1.Replica) bool { return made(o) && !l.lost(o) }),
+		l.find(func(o *tarnv1.Replica) bool { return made(o) && l.target(rep) == nil }),
+		l.find(func(o *tarnv1.Replica) bool { return enough && l.onTarget(rep, o) && !l.leaves(o) }))
+}
+
+// succeed returns the step that makes the heir of rep.
+func (l *layout) succeed(rep *tarnv1.Replica) step {
+	if !raftfsm.Mirrored(l.share.Share) && (l.owner.GetStatus() != tarnv1.Status_STATUS_AVAILABLE || l.lost(l.owner) && !l.foreseesFailover()) {
+		return step{why: errors.New("has no active replica that is available to copy from")}
+	}
+	w := wish{old: rep, replica: &tarnv1.Replica{SpareFor: rep.GetSpareFor(), Metadata: map[string]string{schedule.ReplacesKey: rep.GetId()}}}
+	if l.goesToTarget(rep) {
+		w.onlyHost = l.targetName(rep)
+	}
+	at, err := l.choose(w)
+	if t := l.target(rep); t != nil && (err != nil || at.crowded) && (t.GetPool() != "" || !onHost(l.home, t.GetHostId())) {
+		w.onlyHost = l.targetName(rep) // no zone is better than the target's
+		if there, full := l.choose(w); full == nil {
+			at, err = there, nil
+		}
+	}
+	switch {
+	case err != nil:
+		return step{stuck: true, why: nowhere{rep, err}}
+	case rep == l.owner && l.endsAddress(nil, at.Zone):
+		return l.keepsAddress()
+	}
+	return step{action: actCreate, site: at}
+}
+
+// nowhere is the error of a replica whose heir has no place.
+type nowhere struct {
+	replica *tarnv1.Replica
+	cause   error
+}
+
+// Error implements error.
+func (e nowhere) Error() string {
+	return fmt.Sprintf("waits: replica %s has nowhere to go: %v. Add a host or a pool, or give up the copy with `tarn replica delete`", e.replica.GetId(), e.cause)
+}
+
+// Unwrap returns the cause.
+func (e nowhere) Unwrap() error { return e.cause }
+
+// handOver returns the step that makes heir the active replica.
+func (l *layout) handOver(heir *tarnv1.Replica) step {
+	share, f := l.share.Share, l.share.fencing
+	cancelled := f.GetOpId() != "" && f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
+	switch unreachable := l.view.ReplicaUnreachable(share, heir); {
+	case unreachable != "":
+		return l.blocked("waits for replica %s, which takes over: %s", heir.GetId(), unreachable)
+	case extraspec.Encrypted(share.GetExtraSpecs()) && !l.hasKey(heir):
+		return l.blocked("waits for its key: copy the key file to the host of replica %s, which takes over", heir.GetId())
+	case l.endsAddress(heir, ""):
+		return l.keepsAddress()
+	case share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING:
+		return l.waits("for the end of its revert")
+	case l.inDrainPause(f) && (l.target(l.owner) == nil || cancelled): // an operator waits for a drain with a target
+		return step{why: fmt.Errorf("waits: its write permission changed less than %s ago", l.policy.DrainPause)}
+	}
+	return step{action: actPromote}
+}
+
+// endsAddress reports whether a move of the owner to a replica or zone would cost the share its service address
+// without an operator's consent.
+func (l *layout) endsAddress(to *tarnv1.Replica, zone string) bool {
+	return l.share.GetShareNetworkId() != "" && !l.hostForDrain(l.owner.GetHostId()).GetDrainEndsAddresses() && l.view.EndsAddress(l.share.Share, to, zone)
+}
+
+func (l *layout) keepsAddress() step {
+	return l.blocked("stays: it could only move into another subnet, where its service address %s ends; `tarn host drain %s --end-addresses` agrees to that",
+		l.share.GetServiceAddress().GetAddress(), l.hostName(l.owner))
+}
+
+// localCopiesStay returns a step for each local copy on a draining host. Only a person can choose another disk for it.
+func (l *layout) localCopiesStay() (steps []step) {
+	for _, rep := range l.share.replicas {
+		if raftfsm.IsLocalCopy(rep) && !raftfsm.IsGoing(rep) && draining(l.hostForDrain(rep.GetHostId())) {
+			s := l.blocked("has a local copy, which stays: `tarn replica delete %s` gives it up, `tarn replica unmanage %[1]s` keeps it in a dataset", rep.GetId())
+			s.old = rep
+			steps = append(steps, s)
+		}
+	}
+	return steps
 }
 
 // hasKey reports whether the replica's host has reported the share's encryption key as available.
@@ -228,140 +259,4 @@ func (r *round) hasKey(rep *tarnv1.Replica) bool {
 func (r *round) inDrainPause(f *tarnv1.Fencing) bool {
 	l := f.GetLineage()
 	return len(l) > 1 && r.within(l[len(l)-1].GetAt(), r.policy.DrainPause)
-}
-
-func (r *round) drainStep(shareID string, step schedule.DrainStep) {
-	share, _ := r.view.Share(shareID)
-	switch step.Action {
-	case schedule.DrainCreate:
-		r.replace(shareID, step.ReplicaID)
-	case schedule.DrainPromote:
-		if !r.admitDrain(share) {
-			return
-		}
-		r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
-			Id: step.ReplicaID, OpId: r.ids(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_PLANNED,
-			ExpectedEpoch: share.GetFencing().GetEpoch(), CatchUp: r.view.CommandVersion() >= raftfsm.Version6,
-		}}})
-	case schedule.DrainDelete:
-		rep, _ := r.view.Replica(step.ReplicaID)
-		r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
-			Id: step.ReplicaID, ExpectedRevision: rep.GetRevision(), Force: r.givenUp(rep.GetHostId()) && !raftfsm.Mirrored(share),
-		}}})
-	}
-}
-
-// replace proposes a new replica to replace the leaving one. If no pool fits, the drain waits and
-// DrainBlockers gives the reason.
-func (r *round) replace(shareID, leaving string) {
-	place, err := r.placeFor(leaving)
-	if err != nil {
-		return
-	}
-	share, _ := r.view.Share(shareID)
-	old, _ := r.view.Replica(leaving)
-	r.addReplica(share, place, &tarnv1.Replica{Keep: old.GetKeep(), Metadata: map[string]string{schedule.ReplacesKey: leaving}})
-}
-
-// addReplica proposes a new replica on the chosen pool. rep supplies its retention policy and
-// metadata.
-func (r *round) addReplica(share *tarnv1.Share, place schedule.Placement, rep *tarnv1.Replica) {
-	rep.Id, rep.ShareId, rep.HostId, rep.Pool = r.ids(), share.GetId(), place.HostID, place.Pool
-	instances := make(map[string]string)
-	for snap := range r.view.SnapshotsOfShare(share.GetId()) {
-		if !snap.GetDeleting() {
-			instances[snap.GetId()] = r.ids()
-		}
-	}
-	c := &raftv1.CreateReplica{Replica: rep, SnapshotInstanceIds: instances}
-	if raftfsm.Mirrored(share) && !r.addToMirror(share, place, c) {
-		return
-	}
-	r.inventory().Apply(schedule.Delta{HostID: place.HostID, Pool: place.Pool, SizeGiB: share.GetSizeGib(), Replicas: 1})
-	r.propose(&raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: c}})
-}
-
-func (r *round) placeFor(leaving string) (schedule.Placement, error) {
-	old, _ := r.view.Replica(leaving)
-	share, _ := r.view.Share(old.GetShareId())
-	place, err := r.placePreferringZone(r.placementRequest(share, leaving), old.GetAvailabilityZone())
-	if err == nil {
-		_, err = r.placeCompanion(share, place)
-	}
-	if err != nil || !r.view.EndsAddress(share, nil, place.Zone) {
-		return place, err
-	}
-	// Prefer a pool to which the service address can move.
-	req, reachable := r.placementRequest(share, leaving), r.view.Unreachable(share)
-	req.Unreachable = func(h *tarnv1.Host, zone string) string {
-		if r.view.EndsAddress(share, nil, zone) {
-			return "it is in another subnet"
-		}
-		return reachable(h, zone)
-	}
-	if better, err := schedule.Place(req, r.inventory()); err == nil {
-		return better, nil
-	}
-	return place, nil
-}
-
-// placementRequest returns the scheduler's request for one more replica of a share. leaving is the id
-// of the replica that it replaces, if any.
-func (r *round) placementRequest(share *tarnv1.Share, leaving string) *schedule.Request {
-	req := &schedule.Request{
-		SizeGiB: max(share.GetSizeGib(), share.GetPendingSizeGib()), ShareProto: share.GetShareProto(),
-		ExtraSpecs: share.GetExtraSpecs(), ReplicationType: share.GetReplicationType(), Unreachable: r.view.Unreachable(share),
-		OnePath: raftfsm.HasOnePath(share),
-	}
-	for _, rep := range r.view.ReplicasOfShare(share.GetId()) {
-		if rep.GetId() == share.GetFencing().GetOwnerReplicaId() {
-			req.Active = &schedule.PoolRef{HostID: rep.GetHostId(), Pool: rep.GetPool()}
-		}
-		zone := rep.GetAvailabilityZone()
-		if rep.GetId() == leaving {
-			zone = "" // Its zone is about to be free: prefer to stay in it.
-			req.OnlyHost = r.targetPlace(share, rep)
-		}
-		req.Existing = append(req.Existing, schedule.Existing{HostID: rep.GetHostId(), Pool: rep.GetPool(), Zone: zone, Local: raftfsm.IsLocalCopy(rep)})
-	}
-	return req
-}
-
-// placePreferringZone places a replica in zone if a pool there fits, and otherwise in any zone.
-func (r *round) placePreferringZone(req *schedule.Request, zone string) (schedule.Placement, error) {
-	req.AvailabilityZone = zone
-	if place, err := schedule.Place(req, r.inventory()); err == nil {
-		return place, nil
-	}
-	req.AvailabilityZone = ""
-	return schedule.Place(req, r.inventory())
-}
-
-func (r *round) inventory() *schedule.Inventory {
-	if r.inv == nil {
-		r.inv = Inventory(r.view, r.obs)
-		if r.supposed != nil {
-			r.inv.PutHost(r.supposed, func(string) schedule.Usage { return schedule.Usage{} }) // a draining host gets no replicas, so its usage is irrelevant
-		}
-	}
-	return r.inv
-}
-
-// Inventory returns all registered pools with their provisioned sizes and latest measured capacities.
-// observed may be nil. It costs O(hosts).
-func Inventory(view *raftfsm.View, observed *observe.Snapshot) *schedule.Inventory {
-	inv := schedule.NewInventory()
-	for h := range view.Hosts() {
-		inv.PutHost(h, func(pool string) schedule.Usage {
-			gib, n := view.PoolProvisioned(h.GetId(), pool)
-			return schedule.Usage{ProvisionedGiB: gib, Replicas: n}
-		})
-		if observed == nil || observed.Hosts[h.GetId()] == nil {
-			continue
-		}
-		for name, p := range observed.Hosts[h.GetId()].Pools {
-			inv.SetCapacity(schedule.PoolRef{HostID: h.GetId(), Pool: name}, p.GetTotalCapacityGib(), p.GetFreeCapacityGib())
-		}
-	}
-	return inv
 }

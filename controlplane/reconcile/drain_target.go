@@ -3,55 +3,43 @@ package reconcile
 import (
 	"slices"
 
+	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
-// A drain with a target replaces one host by another. If the target cannot take a replica, the drain
-// waits; it never chooses another host.
+// A drain with a target replaces one host by another. A replica waits if the target has no room for it. It goes to
+// another host only if the target has a replica of its share already, or if the target's zone has one.
 
-// drainTarget returns the target of the drain of rep's host; nil if there is none.
-func (r *round) drainTarget(rep *tarnv1.Replica) *tarnv1.DrainTarget {
-	return r.hostForDrain(rep.GetHostId()).GetDrainTarget()
+// target returns the target of the drain of rep's host; nil if there is none.
+func (l *layout) target(rep *tarnv1.Replica) *tarnv1.DrainTarget {
+	return l.hostForDrain(rep.GetHostId()).GetDrainTarget()
 }
 
-// replicaOnTarget returns the replica that takes the place of rep on the drain's target, or nil.
-func (r *round) replicaOnTarget(rep *tarnv1.Replica) *tarnv1.Replica {
-	target := r.drainTarget(rep)
-	if target == nil {
-		return nil
-	}
-	for _, other := range r.view.ReplicasOfShare(rep.GetShareId()) {
-		if other.GetHostId() == target.GetHostId() && (target.GetPool() == "" || target.GetPool() == other.GetPool()) && !deleting(other) && !raftfsm.MayBeAway(other) {
-			return other
-		}
-	}
-	return nil
+// onTarget reports whether other is on the target of the drain of rep's host.
+func (l *layout) onTarget(rep, other *tarnv1.Replica) bool {
+	t := l.target(rep)
+	return t != nil && other.GetHostId() == t.GetHostId() && (t.GetPool() == "" || t.GetPool() == other.GetPool())
 }
 
-// targetPlace returns schedule.Request.OnlyHost for the successor of leaving. A writable share needs
-// three hosts, so the scheduler chooses if the target has one of its replicas already.
-func (r *round) targetPlace(share *tarnv1.Share, leaving *tarnv1.Replica) string {
-	target := r.drainTarget(leaving)
-	there := func(rep *tarnv1.Replica) bool {
-		return rep.GetHostId() == target.GetHostId() && raftfsm.SlotOf(share, rep.GetId()) != nil
+// goesToTarget reports whether the heir of rep has to be on the target of its drain.
+func (l *layout) goesToTarget(rep *tarnv1.Replica) bool {
+	t := l.target(rep)
+	if t == nil || onHost(l.home, t.GetHostId()) {
+		return false
 	}
-	if target == nil || slices.ContainsFunc(r.view.ReplicasOfShare(share.GetId()), there) {
-		return ""
-	}
-	if host, ok := r.view.Host(target.GetHostId()); ok && target.GetPool() != "" {
-		return host.GetName() + "#" + target.GetPool()
-	}
-	return target.GetHostId()
+	host, _ := l.view.Host(t.GetHostId())
+	pools := slices.DeleteFunc(slices.Clone(host.GetPools()), func(p *tarnv1.Pool) bool { return t.GetPool() != "" && t.GetPool() != p.GetName() })
+	return len(pools) == 0 || slices.ContainsFunc(pools, func(p *tarnv1.Pool) bool { return l.suits(rep, schedule.ZoneOf(host, p)) })
 }
 
-// skipsPause reports whether a share's promotion need not wait for the end of DrainPause. An operator
-// waits for a drain with a target, so it pauses only after a cancelled promotion.
-func (r *round) skipsPause(f *tarnv1.Fencing) bool {
-	owner, _ := r.view.Replica(f.GetOwnerReplicaId())
-	cancelled := f.GetOpId() != "" && f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
-	return r.drainTarget(owner) != nil && !cancelled
+// targetName returns the target of the drain of rep's host as schedule.Request.OnlyHost, or "".
+func (l *layout) targetName(rep *tarnv1.Replica) string {
+	t := l.target(rep)
+	if host, ok := l.view.Host(t.GetHostId()); ok && t.GetPool() != "" {
+		return host.GetName() + "#" + t.GetPool()
+	}
+	return t.GetHostId()
 }
 
 // givenUp reports whether a host is silent, and an operator has agreed to go on without it.
@@ -64,12 +52,9 @@ func (r *round) givenUp(hostID string) bool {
 }
 
 // finishGivenUp removes the share's replicas that only wait for a given-up host to delete them.
-func (r *round) finishGivenUp(shareID string) {
-	for _, rep := range r.view.ReplicasOfShare(shareID) {
-		if !deleting(rep) || !r.givenUp(rep.GetHostId()) {
-			continue
-		}
-		if share, _ := r.view.Share(shareID); rep.GetId() != share.GetFencing().GetOwnerReplicaId() && !r.facts(share).holdsBack(rep) {
+func (r *round) finishGivenUp(s *shareFacts) {
+	for _, rep := range s.replicas {
+		if deleting(rep) && r.givenUp(rep.GetHostId()) && rep.GetId() != s.owner() && !s.holdsBack(rep) {
 			r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
 				Id: rep.GetId(), ExpectedRevision: rep.GetRevision(), Force: true,
 			}}})

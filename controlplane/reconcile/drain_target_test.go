@@ -17,24 +17,21 @@ func replacement(host string, target *tarnv1.DrainTarget) *raftv1.Command {
 
 func (w *world) drainObstacles(name string) []string {
 	h, _ := w.fsm.View().Host(name)
-	_, obstacles := DrainPreview(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h)
+	obstacles := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h).Obstacles
 	return obstacles
 }
 
-// TestDrainGoesToItsTarget: the share dr has a replica there already, and gets no other. A recent
-// promotion does not hold the drain up.
+// TestDrainGoesToItsTarget, unless that would cost a share a copy or a zone: dr has a replica there already, and owned
+// and second have one in its zone. A recent promotion does not hold the drain up.
 func TestDrainGoesToItsTarget(t *testing.T) {
-	w, copies := drainWorld(t)
+	w, _ := drainWorld(t)
 	w.promote("second", "a", "op", tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, 0)
 	w.run(20 * time.Second)
 	w.must(replacement("a", &tarnv1.DrainTarget{HostId: "d"}))
 	w.run(2 * time.Minute)
-	copies["dr"] = 1
-	delete(copies, "plain")
-	for share, want := range copies {
-		there := w.replicaOn(share, "d")
-		if n := len(w.fsm.View().ReplicasOfShare(share)); n != want || there.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
-			t.Errorf("share %s has %d replicas, want %d; on the target is %v", share, n, want, there)
+	for share, want := range map[string]string{"owned": "b C", "second": "b C", "three": "b c D", "dr": "c D", "alone": "D"} {
+		if got := w.placement(share); got != want {
+			t.Errorf("share %s is on %q, want %q", share, got, want)
 		}
 	}
 	if left := w.drainObstacles("a"); len(left) != 1 || !strings.Contains(left[0], "plain") {
@@ -74,11 +71,11 @@ func TestLostHostIsGivenUpOnlyByForce(t *testing.T) {
 	}
 }
 
-// TestDrainWithTargetKeepsTheLongerHistory, also if the replica on the target is older than the drain.
+// TestDrainWithTargetKeepsTheLongerHistory, also if the target has the active replica.
 func TestDrainWithTargetKeepsTheLongerHistory(t *testing.T) {
 	w := copiedWorld(t)
 	for name, h := range w.hosts {
-		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42}[name]}}
+		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42, "c": 30}[name]}}
 	}
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: w.replicaOn("s", "b").GetId(), Keep: "1825d:30d"}}})
 	w.run(time.Minute)

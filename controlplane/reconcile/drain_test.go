@@ -139,7 +139,7 @@ func TestDrainStopsFewSharesAtATime(t *testing.T) {
 				stopped++
 			}
 		}
-		if prepared > preparesAtOnce {
+		if prepared > PreparesAtOnce {
 			t.Fatalf("%d promotions are prepared at the same time", prepared)
 		}
 		most = max(most, stopped)

@@ -156,8 +156,8 @@ func (r *round) onBehalf(s *shareFacts, about resource, text string) (_ resource
 	return about, fmt.Sprintf("Member %q: %s", s.GetName(), text), true
 }
 
-// treeObstacle returns why a planned promotion of a group would leave a dataset behind, or "".
-func treeObstacle(survey *tarnv1.TreeSurvey) string {
+// TreeObstacle returns why a planned promotion of a group would leave a dataset behind, or "".
+func TreeObstacle(survey *tarnv1.TreeSurvey) string {
 	switch {
 	case len(survey.GetObstacles()) > 0:
 		return survey.GetObstacles()[0]
@@ -169,7 +169,7 @@ func treeObstacle(survey *tarnv1.TreeSurvey) string {
 	return ""
 }
 
-// adviceOnTree is the advice in the user message about a treeObstacle.
+// adviceOnTree is the advice in the user message about a TreeObstacle.
 const adviceOnTree = " Promote again when `tarn group show` has no problem."
 
 // guardsTree reports whether a share is that of a group whose promotion must lose nothing.
@@ -184,10 +184,10 @@ func (r *round) awaitSurvey(s *shareFacts) bool {
 		return false
 	}
 	switch survey := s.survey(); {
-	case survey.GetOpId() == s.fencing.GetOpId() && treeObstacle(survey) == "":
+	case survey.GetOpId() == s.fencing.GetOpId() && TreeObstacle(survey) == "":
 		return false
 	case survey.GetOpId() == s.fencing.GetOpId():
-		r.cancelStopped(s, treeObstacle(survey), adviceOnTree)
+		r.cancelStopped(s, TreeObstacle(survey), adviceOnTree)
 	case r.timeUp(s):
 		r.cancelStopped(s, "the host of the active replica has not listed the tree", adviceOnTree)
 	}
@@ -248,7 +248,7 @@ func (r *round) behindAll(s *shareFacts, rep *tarnv1.Replica) (worst time.Durati
 // forced promotion goes on without the renames that wait for a change of the members.
 func (r *round) renaming(s *shareFacts, target *tarnv1.Replica) bool {
 	group, _ := r.view.Share(s.GetGroupId())
-	if !raftfsm.IsMember(s.Share) || s.fencing.GetPreparing().GetConsent() != nil && treeObstacle(r.facts(group).survey()) != "" {
+	if !raftfsm.IsMember(s.Share) || s.fencing.GetPreparing().GetConsent() != nil && TreeObstacle(r.facts(group).survey()) != "" {
 		return false
 	}
 	root := raftfsm.TreeRoot(r.view.Beside(group, target)) + "/"

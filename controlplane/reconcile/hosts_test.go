@@ -28,6 +28,8 @@ type simHost struct {
 	cut bool
 	// health of its pool is reported if it is set. While that is SUSPENDED, no replica changes.
 	health string
+	// full: its pool has no room left. It is reported with health.
+	full bool
 	// busy: a demotion does not come to an end.
 	busy bool
 	// open is who has files of its shares open; "" for nobody.
@@ -48,6 +50,8 @@ type simHost struct {
 	adds *tarnv1.ReplicaReport
 	// obstacle keeps it from purging divergent copies; "" for none.
 	obstacle string
+	// heardAt is when it last reported.
+	heardAt time.Time
 	// lease is when it was last asked for with success.
 	lease time.Time
 	data  map[string]*simReplica
@@ -71,6 +75,11 @@ type simReplica struct {
 	revision uint64
 	gen      uint64
 	gone     bool
+	// sole are old states that its policy keeps, and that it does not send.
+	sole []uint64
+	// served: it has been the active replica. aside is the epoch whose writes it has put aside, or 0.
+	served bool
+	aside  uint64
 	// dataset is its name if it is in place, and destroyed means that its user has destroyed it.
 	dataset   string
 	destroyed bool
@@ -118,7 +127,10 @@ func (h *simHost) act() {
 		}
 	}
 	if h.health != "" {
-		report.Full, report.Pools = h.health == "ONLINE", []*tarnv1.PoolReport{{Name: "p", Health: h.health}}
+		report.Full, report.Pools = h.health == "ONLINE", []*tarnv1.PoolReport{{Name: "p", Health: h.health, TotalCapacityGib: 1000, FreeCapacityGib: 1000}}
+		if h.full {
+			report.Pools[0].FreeCapacityGib = 0
+		}
 	}
 	host, _ := h.w.fsm.View().Host(h.id)
 	for _, o := range host.GetPurges() {
@@ -132,7 +144,7 @@ func (h *simHost) act() {
 			})
 		}
 	}
-	h.seq++
+	h.seq, h.heardAt = h.seq+1, h.w.now
 	report.Sequence = h.seq
 	h.w.soft.Report(report, h.w.now)
 }
@@ -183,7 +195,7 @@ func (h *simHost) follow(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 }
 
 func (h *simHost) serve(a *tarnv1.Assignment, r *simReplica) {
-	r.ack, r.seal = nil, nil
+	r.ack, r.seal, r.served = nil, nil, true
 	for _, s := range a.GetSnapshots() {
 		if s.GetGuid() == 0 && r.snaps[s.GetSnapshotId()] == 0 {
 			r.snaps[s.GetSnapshotId()] = h.snapshot(r)
@@ -220,6 +232,9 @@ func (h *simHost) pull(a *tarnv1.Assignment, r *simReplica) {
 		return
 	}
 	// What does not fit the lineage is kept aside, and the common part stays.
+	if r.role == tarnv1.Role_ROLE_ACTIVE && h.w.detailed && (r.dirty || !slices.Contains(from.history, r.head())) {
+		r.aside = r.epoch
+	}
 	r.history, r.headAt, r.dirty = slices.Clone(from.history), from.headAt, false
 	maps.Copy(r.snaps, from.snaps) // what the source has no more stays until it is named
 	for _, s := range a.GetRemovedSnapshots() {
@@ -267,6 +282,15 @@ func (h *simHost) describe(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Repl
 	out.DemoteAck, out.SealAck = r.ack, r.seal
 	out.AppliedRootRevision = a.GetRoot().GetRevision()
 	out.InUse, out.Idle = h.inUse(a), h.idle && r.role == tarnv1.Role_ROLE_ACTIVE && !r.dirty
+	if out.Rejoined = h.w.detailed && r.served && r.role == tarnv1.Role_ROLE_SECONDARY; r.aside != 0 {
+		out.DivergentCopies = []*tarnv1.DivergentCopy{{Guid: r.aside, Epoch: r.aside}}
+	}
+	if h.w.detailed {
+		out.History = &tarnv1.HistoryExtent{KeptStates: int32(len(r.sole))}
+	}
+	if h.w.detailed && a.GetListStates() {
+		out.History.List = &tarnv1.StateList{KeptGuids: slices.Concat(r.sole, r.history)}
+	}
 	if r.head() != 0 {
 		out.HeadCreatedAt = timestamppb.New(r.headAt)
 	}

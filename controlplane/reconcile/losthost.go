@@ -38,13 +38,53 @@ type LostHost struct {
 	Pools []string
 	// Shares are sorted by name.
 	Shares []ShareForecast
+	// Unheard is, for a zone, the longest time since a sign of one of its hosts that are not silent; 0 if all are.
+	Unheard time.Duration
 }
 
 // ForeseeHost predicts a forced failover of every share that a host serves. It costs O(replicas and
 // snapshots of the shares on the host).
 func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, hostID string) LostHost {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
-	var out LostHost
+	return r.foreseeHost(hostID).sorted()
+}
+
+// ForeseeZone is ForeseeHost for the hosts of a zone. If none of them is lost, it says what their loss would cost.
+func ForeseeZone(policy Policy, view *raftfsm.View, observed *observe.Snapshot, zone string, hosts []*tarnv1.Host) (out LostHost) {
+	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}, lostZone: zone}
+	var alive []ShareForecast
+	for _, h := range hosts {
+		own := r.foreseeHost(h.GetId())
+		if !own.Silent {
+			if alive, out.Unheard = append(alive, own.Shares...), max(out.Unheard, own.SilentFor, 1); observed.Hosts[h.GetId()] == nil {
+				out.Unheard = time.Hour // this leader cannot know
+			}
+			continue
+		}
+		out.Silent, out.SilentFor, out.Shares = true, min(cmp.Or(out.SilentFor, own.SilentFor), own.SilentFor), append(out.Shares, own.Shares...)
+		if out.TakeoverIn = max(out.TakeoverIn, own.TakeoverIn); len(own.Shares) > 0 && out.Missing != tarnv1.MissingProof_MISSING_PROOF_ATTESTATION {
+			out.Missing = cmp.Or(own.Missing, out.Missing)
+		}
+	}
+	for _, f := range alive {
+		if out.Silent && f.OpID == "" {
+			f = ShareForecast{Share: f.Share}
+			f.addObstacle(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_OWNER_REPORTS, "its host still reports; `tarn zone evacuate "+zone+"` moves it without loss")
+		}
+		out.Shares = append(out.Shares, f)
+	}
+	return out.sorted()
+}
+
+func (l LostHost) sorted() LostHost {
+	slices.SortFunc(l.Shares, func(a, b ShareForecast) int {
+		return cmp.Or(cmp.Compare(a.Share.GetName(), b.Share.GetName()), cmp.Compare(a.Share.GetId(), b.Share.GetId()))
+	})
+	return l
+}
+
+func (r *round) foreseeHost(hostID string) (out LostHost) {
+	view, observed := r.view, r.obs
 	out.SilentFor, out.Silent = r.hostSilence(hostID)
 	if seen := observed.Hosts[hostID]; !out.Silent && seen != nil && len(seen.LostPools) > 0 {
 		out.Silent, out.Pools = true, slices.Sorted(maps.Keys(seen.LostPools))
@@ -52,7 +92,7 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 	}
 	leasesEnd := enforced(r.fenceClass(hostID))
 	for rep := range view.ReplicasOnHost(hostID) {
-		if out.Pools != nil && !slices.Contains(out.Pools, rep.GetPool()) {
+		if out.Pools != nil && !slices.Contains(out.Pools, rep.GetPool()) || r.lostZone != "" && rep.GetAvailabilityZone() != r.lostZone {
 			continue
 		}
 		share, ok := view.Share(rep.GetShareId())
@@ -69,9 +109,6 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 	if out.Pools != nil {
 		out.TakeoverIn, out.Missing = r.poolTakeoverEstimate(hostID)
 	}
-	slices.SortFunc(out.Shares, func(a, b ShareForecast) int {
-		return cmp.Or(cmp.Compare(a.Share.GetName(), b.Share.GetName()), cmp.Compare(a.Share.GetId(), b.Share.GetId()))
-	})
 	return out
 }
 
@@ -144,6 +181,9 @@ func (r *round) forecastRunning(s *shareFacts, op, targetID string) ShareForecas
 // bulkFailoverObstacle returns why the failover of a whole host does not choose a replica, although an
 // operator could promote it for the single share.
 func (r *round) bulkFailoverObstacle(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) (tarnv1.FailoverObstacle, string) {
+	if rep.GetAvailabilityZone() == r.lostZone {
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SAME_ZONE, "it is in the same zone"
+	}
 	if s.report(rep.GetId()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED {
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED, ""
 	}

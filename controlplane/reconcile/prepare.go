@@ -39,8 +39,8 @@ func (r *round) prepare(s *shareFacts) {
 	case r.prepareForced(s, target):
 	case s.rolledBack(target):
 		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(r.view.Promotable(target)), "")
-	case s.guardsTree() && treeObstacle(s.survey()) != "":
-		r.cancel(s, p.GetOpId(), target.GetId(), treeObstacle(s.survey()), adviceOnTree)
+	case s.guardsTree() && TreeObstacle(s.survey()) != "":
+		r.cancel(s, p.GetOpId(), target.GetId(), TreeObstacle(s.survey()), adviceOnTree)
 	case r.ready(s, target):
 		if r.mayStop(s) {
 			r.begin(s)

@@ -223,8 +223,8 @@ func (r *round) lossNotice(s *shareFacts) *tarnv1.UserMessage {
 		return nil
 	}
 	return r.message(s, shareResource(s), actionPromote, detailUnknown, fmt.Sprintf(
-		"The active replica changed by force, and what was written after %s is lost, with %d snapshots. Its former host keeps them aside when it is back: "+
-			"`tarn share show` says where, until somebody has acknowledged the loss.",
+		"The active replica changed by force, and may have lost writes: those after %s, and %d snapshots. Its former host keeps them aside when it is back, "+
+			"and `tarn share show` says where. If there were none, the loss ends by itself.",
 		l.GetKeptCreatedAt().AsTime().Format(time.RFC3339), len(l.GetLostSnapshots())), s.fencing.GetOpId())
 }
 

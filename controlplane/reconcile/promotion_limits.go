@@ -10,9 +10,9 @@ const (
 	// drained host may own thousands. Clients cannot write to a share from the moment that its stop is
 	// committed, so a stop is issued only when the host can carry it out soon.
 	stopsAtOnce = 8
-	// preparesAtOnce limits how many promotions a drain prepares per host at a time. Each costs the
+	// PreparesAtOnce limits how many promotions a drain prepares per host at a time. Each costs the
 	// host a snapshot and a scan for open files every second.
-	preparesAtOnce = 6 * stopsAtOnce
+	PreparesAtOnce = 6 * stopsAtOnce
 )
 
 // moves counts the planned promotions away from each host, by phase. A promotion that has been in its
@@ -31,7 +31,7 @@ func (r *round) mayStop(s *shareFacts) bool {
 func (r *round) admitDrain(share *tarnv1.Share) bool {
 	owner, _ := r.view.Replica(share.GetFencing().GetOwnerReplicaId())
 	host, preparing := owner.GetHostId(), r.countMoves().preparing
-	if preparing[host] >= preparesAtOnce {
+	if preparing[host] >= PreparesAtOnce {
 		r.queued[host] = append(r.queued[host], share.GetId())
 		return false
 	}

@@ -54,7 +54,7 @@ func (p Policy) Validate() error {
 }
 
 // Step returns the commands that are due: at most one Transitions, then those of promotions and
-// drains. It returns none if nothing is to be done. now is the wall clock, for times in the
+// placements. It returns none if nothing is to be done. now is the wall clock, for times in the
 // commands. Durations are measured with observed.Now. ids returns new ids.
 //
 // Take the view before the snapshot (see observe.Leases.Grant).
@@ -75,7 +75,7 @@ func (r *round) step() []*raftv1.Command {
 		r.flushCheckpoints()
 	}
 	r.stepGroups()
-	r.stepDrains()
+	r.stepPlacements()
 	return r.commands()
 }
 
@@ -110,8 +110,17 @@ type round struct {
 	spoken map[string]bool
 	// recovered has the shares and groups whose recovery the round has looked at.
 	recovered map[string]bool
-	// inv is built when a drain needs it.
-	inv *schedule.Inventory
+	// layouts are the shares that may need a step towards their promise.
+	layouts []*layout
+	// transfers counts the repairs that each host sends or receives. repairing is true while the round adds more.
+	transfers map[string]int
+	repairing bool
+	// These are computed on first use, by inventory, troubled, oneZone and manySilent.
+	inv                *schedule.Inventory
+	trouble, zones     map[string]bool
+	hosts, silentHosts int
+	// lostZone is the zone that a forecast leaves out.
+	lostZone string
 	// supposed replaces the stored record of its host in the preview of a drain.
 	supposed *tarnv1.Host
 }
@@ -218,8 +227,15 @@ func (r *round) share(share *tarnv1.Share) {
 	r.failover(s)
 	r.stepPromotion(s)
 	r.stepMirror(s)
-	r.replenish(s)
+	r.voidLosses(s)
 	r.expire(s)
+	r.finishGivenUp(s)
+	if r.atRest(share, s.replicas) {
+		return
+	}
+	if l := r.layoutOf(s); l != nil {
+		r.layouts = append(r.layouts, l)
+	}
 }
 
 func (s *shareFacts) owner() string { return s.fencing.GetOwnerReplicaId() }

@@ -49,6 +49,10 @@ type world struct {
 	specs map[string]string
 	// restored: the state was put back from a backup.
 	restored bool
+	// detailed: the hosts report their history, and the writes that they have put aside.
+	detailed bool
+	// audit is called with each command of the leader before it is applied. Optional.
+	audit func(*raftv1.Command)
 	// log is every command that was applied.
 	log []*raftv1.Command
 }
@@ -235,6 +239,9 @@ func (w *world) leader() int {
 		w.soft.Fenced(op, w.now)
 	}
 	for _, cmd := range commands {
+		if w.audit != nil {
+			w.audit(cmd)
+		}
 		w.apply(cmd)
 	}
 	return len(commands)

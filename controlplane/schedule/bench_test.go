@@ -40,7 +40,7 @@ func BenchmarkPlace10kHosts(b *testing.B) {
 		if filter, _ := inv.newSearch(r).refuse(inv.pool(PoolRef{p.HostID, p.Pool})); filter != "" || (i%2 == 1 && p.Zone == first.Zone) {
 			violations++
 		}
-		inv.Apply(Delta{p.HostID, p.Pool, r.SizeGiB, 1})
+		inv.Apply(Delta{HostID: p.HostID, Pool: p.Pool, SizeGiB: r.SizeGiB, Replicas: 1})
 		first = p
 	}
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "placements/s")

@@ -94,7 +94,7 @@ func (s *search) refuse(e *poolEntry) (filter, reason string) {
 	}{
 		{FilterOnlyHost, s.onlyHost}, {FilterOnlyHost, s.offsite}, {FilterState, stateRefusal}, {FilterZone, s.zone}, {FilterNetwork, s.network},
 		{FilterDomain, s.domainRefusal}, {FilterOnePerPool, s.onePerPool},
-		{FilterCapabilities, s.capabilities}, {FilterCapacity, s.capacity}, {FilterSnapshot, s.snapshot},
+		{FilterCapabilities, s.capabilities}, {FilterCapacity, s.capacity}, {FilterSnapshot, s.snapshot}, {FilterState, s.avoided},
 	} {
 		if reason := f.ask(e); reason != "" {
 			return f.name, reason
@@ -123,6 +123,8 @@ func stateRefusal(e *poolEntry) string {
 	switch {
 	case e.host.GetState() != tarnv1.HostState_HOST_STATE_UP:
 		return "the host is down: its agent has not reported for too long"
+	case e.host.GetEvacuated():
+		return "the host is evacuated"
 	case e.host.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DISABLED:
 		return "the host is disabled: " + cmp.Or(e.host.GetDisabledReason(), "no reason given")
 	case e.host.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING:
@@ -260,10 +262,23 @@ func specReason(sp spec, have string, known bool) string {
 	return fmt.Sprintf("the share type asks for %s = %q, the pool has %q", sp.key, sp.want, have)
 }
 
+func (s *search) avoided(e *poolEntry) string {
+	if s.Avoid == nil {
+		return ""
+	}
+	return s.Avoid(e.host, e.pool.GetName(), e.zone())
+}
+
+func (s *search) hasRoom(e *poolEntry) bool {
+	return e.fit >= s.SizeGiB && (s.UsedGiB == 0 || e.free < 0 || e.free-e.dataReserve() >= s.UsedGiB)
+}
+
 func (s *search) capacity(e *poolEntry) string {
 	switch {
-	case s.InPlace, e.fit >= s.SizeGiB:
+	case s.InPlace, s.hasRoom(e):
 		return ""
+	case e.fit >= s.SizeGiB:
+		return fmt.Sprintf("its %.1f GiB of data would take the pool's reserve (free %.1f, reserve %.1f)", s.UsedGiB, e.free, e.dataReserve())
 	case e.total <= 0:
 		return "the pool has not reported its capacity"
 	case e.pool.GetThinProvisioning() && e.pool.GetMaxOverSubscriptionRatio() < 1:

@@ -25,6 +25,8 @@ type Delta struct {
 	Pool     string
 	SizeGiB  int64
 	Replicas int
+	// UsedGiB are data that are still to arrive.
+	UsedGiB float64
 }
 
 // Inventory has all pools, indexed for placement. Make one with NewInventory. It is not safe for
@@ -144,6 +146,9 @@ func (inv *Inventory) Apply(d Delta) {
 	e.reindex(func() {
 		e.usage.ProvisionedGiB += d.SizeGiB
 		e.usage.Replicas += d.Replicas
+		if e.free >= 0 {
+			e.free = max(0, e.free-d.UsedGiB)
+		}
 	})
 }
 
@@ -214,6 +219,11 @@ func (s *setEntry) class(zone, domain string) *class {
 	return c
 }
 
+func (e *poolEntry) reserve() float64 { return e.total * float64(e.pool.GetReservedPercentage()) / 100 }
+
+// dataReserve is the space that a new copy has to leave free. Below 5 % an agent begins to remove snapshots early.
+func (e *poolEntry) dataReserve() float64 { return max(e.reserve(), e.total/20) }
+
 // measure computes the largest share that still fits and how much of the
 // virtual capacity is free.
 //
@@ -228,7 +238,7 @@ func (e *poolEntry) measure() {
 		e.fit, e.percent = 0, 0
 		return
 	}
-	reserved := e.total * float64(e.pool.GetReservedPercentage()) / 100
+	reserved := e.reserve()
 	promised := float64(e.usage.ProvisionedGiB)
 	fit := e.total*ratio - promised
 	if !e.pool.GetThinProvisioning() {

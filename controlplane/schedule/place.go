@@ -9,12 +9,29 @@ import (
 // Place chooses a pool. It does not change the inventory: call Inventory.Apply when the placement
 // is committed. If no pool fits, the error is a *Failure with the reason for each pool.
 func Place(r *Request, inv *Inventory) (Placement, error) {
-	s := inv.newSearch(r)
-	best := inv.best(s)
-	if best.pool == nil {
-		return Placement{}, inv.failure(s)
+	if place, ok := Find(r, inv); ok {
+		return place, nil
 	}
-	return best.placement(), nil
+	return Placement{}, Explain(r, inv)
+}
+
+// Find is Place without the reasons, which cost a pass over all pools.
+func Find(r *Request, inv *Inventory) (Placement, bool) {
+	if best := inv.best(inv.newSearch(r)); best.pool != nil {
+		return best.placement(), true
+	}
+	return Placement{}, false
+}
+
+// Explain returns why each pool refuses a request for which Find has found none.
+func Explain(r *Request, inv *Inventory) *Failure { return inv.failure(inv.newSearch(r)) }
+
+// At is Find for one pool.
+func At(r *Request, inv *Inventory, ref PoolRef) (Placement, bool) {
+	if e := inv.pool(ref); e != nil && scan(inv.newSearch(r), []*poolEntry{e}).pool != nil {
+		return inv.newSearch(r).candidate(e).placement(), true
+	}
+	return Placement{}, false
 }
 
 // candidate is a pool with its score for this request.
@@ -117,7 +134,7 @@ func (s *search) classFits(c *class) bool {
 func (s *search) bestOfClass(c *class) candidate {
 	var best candidate
 	c.pools.Ascend(func(e *poolEntry) bool {
-		if e.fit < s.SizeGiB || s.onPool(e.host.GetId(), e.pool.GetName()) || s.sharesHost(e) {
+		if !s.hasRoom(e) || s.onPool(e.host.GetId(), e.pool.GetName()) || s.sharesHost(e) || s.avoided(e) != "" {
 			return true
 		}
 		if found := s.candidate(e); found.better(best) {

@@ -142,7 +142,7 @@ func TestApplyChargesThePool(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		inv.Apply(Delta{p.HostID, p.Pool, req.SizeGiB, 1})
+		inv.Apply(Delta{HostID: p.HostID, Pool: p.Pool, SizeGiB: req.SizeGiB, Replicas: 1})
 		got = append(got, p.HostID)
 	}
 	if strings.Join(got, "") != "abab" {
@@ -151,7 +151,7 @@ func TestApplyChargesThePool(t *testing.T) {
 	if _, err := Place(req, inv); err == nil {
 		t.Error("a fifth share of 400 GiB fits on two pools of 1000 GiB")
 	}
-	inv.Apply(Delta{"b", "p0", -400, -1})
+	inv.Apply(Delta{HostID: "b", Pool: "p0", SizeGiB: -400, Replicas: -1})
 	if p, err := Place(req, inv); err != nil || p.HostID != "b" {
 		t.Errorf("got %v, %v; want b, where a share went", p, err)
 	}
@@ -200,7 +200,7 @@ func TestIndexAgreesWithScan(t *testing.T) {
 					t.Fatalf("step %d: the index says %v, the scan %v", step, describe(got), describe(want))
 				}
 				if got.pool != nil {
-					inv.Apply(Delta{got.pool.host.GetId(), got.pool.pool.GetName(), r.SizeGiB, 1})
+					inv.Apply(Delta{HostID: got.pool.host.GetId(), Pool: got.pool.pool.GetName(), SizeGiB: r.SizeGiB, Replicas: 1})
 				}
 			}
 		}

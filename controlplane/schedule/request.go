@@ -7,6 +7,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
+// ReplacesKey is the metadata key of a replica that a drain made. Its value is the id of the replica that it replaces.
+const ReplacesKey = "tarn:replaces"
+
 // PoolRef names one pool of one host.
 type PoolRef struct {
 	HostID string
@@ -26,6 +29,8 @@ type Existing struct {
 type Request struct {
 	// SizeGiB is the share's size, 1 or more.
 	SizeGiB int64
+	// UsedGiB is the size of the data that the replica is about to receive. They have to fit beside the pool's reserve.
+	UsedGiB float64
 	// ShareProto is matched against the pool's storage_protocol; empty means NFS.
 	ShareProto string
 	// ExtraSpecs are those of the share's type.
@@ -49,6 +54,8 @@ type Request struct {
 	SnapshotPools []PoolRef
 	// Unreachable says why the share's clients could not reach a host in a zone, or "". Optional.
 	Unreachable func(h *tarnv1.Host, zone string) string
+	// Avoid says why the caller rules a pool out, or "". Optional.
+	Avoid func(h *tarnv1.Host, pool, zone string) string
 }
 
 // Placement is the pool that was chosen.

@@ -107,6 +107,11 @@ func (v *visit) verdict(inv *inventory) (mark, string) {
 // headline names the worst fact of a status that has problems.
 func headline(s *tarnv1.ClusterStatus) string {
 	problems := display.Problems(s, tarnv1.Severity_SEVERITY_CRITICAL) + display.Problems(s, tarnv1.Severity_SEVERITY_WARNING)
+	for _, p := range s.GetProblemDetails() {
+		if p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN {
+			return "Zone " + p.GetResource().GetName() + " is down"
+		}
+	}
 	switch {
 	case s.GetSharesNotServed() > 0:
 		return count(int(s.GetSharesNotServed()), "share", "is", "are") + " not served"

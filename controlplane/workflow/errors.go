@@ -48,6 +48,14 @@ func interrupts(err error) bool {
 	return follower
 }
 
+// Refusal returns the text of err if it is about one step of a workflow, and otherwise err, which may be nil.
+func Refusal(err error) (string, error) {
+	if err == nil || interrupts(err) {
+		return "", err
+	}
+	return messageOf(err), nil
+}
+
 // explained returns err with prefix before its message, and with its code and details.
 func explained(prefix string, err error) refusal {
 	out := refuse(connect.CodeOf(err), "%s%s", prefix, messageOf(err))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/google/uuid"
@@ -13,8 +14,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// promotionsAtOnce limits the number of concurrent PromoteReplica calls.
-const promotionsAtOnce = 16
+// PromotionsAtOnce limits the number of concurrent PromoteReplica calls.
+const PromotionsAtOnce = 16
 
 // FailOverHost implements HostService.FailOverHost.
 func FailOverHost(ctx context.Context, api *client.Client, req *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error) {
@@ -23,8 +24,33 @@ func FailOverHost(ctx context.Context, api *client.Client, req *tarnv1.FailOverH
 	case err != nil:
 		return nil, err
 	case !lost.GetSilent():
-		return nil, refused("host %s is heard of, and its shares need not lose anything", name).next("`tarn host drain %s --wait` moves them", name)
-	case req.GetDryRun():
+		return nil, refused("host %s is heard of, and its shares need not lose anything", name).next("`tarn host evacuate %s` moves them", name)
+	}
+	return failOver(ctx, api, lost, req)
+}
+
+// FailOverZone implements HostService.FailOverZone.
+func FailOverZone(ctx context.Context, api *client.Client, req *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error) {
+	lost, err := api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Zone: req.GetId()})
+	if err == nil && !req.GetDryRun() {
+		err = CheckZoneIsLost(lost)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return failOver(ctx, api, lost, req)
+}
+
+// CheckZoneIsLost refuses the failover of a zone whose hosts all report.
+func CheckZoneIsLost(lost *tarnv1.PreviewFailoverResponse) error {
+	if lost.GetSilent() {
+		return nil
+	}
+	return refused("zone %s is heard of, and its shares need not lose anything", lost.GetZone()).next("`tarn zone evacuate %s` moves them", lost.GetZone())
+}
+
+func failOver(ctx context.Context, api *client.Client, lost *tarnv1.PreviewFailoverResponse, req *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error) {
+	if req.GetDryRun() {
 		return planFailover(lost, req), nil
 	}
 	if err := CheckStopped(lost, req.GetAttestHostIsDown()); err != nil {
@@ -43,8 +69,16 @@ func CheckStopped(lost *tarnv1.PreviewFailoverResponse, attested bool) error {
 	if lost.GetMissingProof() != tarnv1.MissingProof_MISSING_PROOF_ATTESTATION || attested && len(lost.GetLostPools()) == 0 {
 		return nil
 	}
-	return refused("nothing was done: host %s may still be writing, for nothing on it ends a lease", lost.GetHostName()).
+	return refused("nothing was done: %s may still be writing, for nothing on it ends a lease", Place(lost)).
 		next("switch it off, and attest that it is down")
+}
+
+// Place returns "host NAME" or "zone NAME".
+func Place(lost *tarnv1.PreviewFailoverResponse) string {
+	if lost.GetZone() != "" {
+		return "zone " + lost.GetZone()
+	}
+	return "host " + lost.GetHostName()
 }
 
 // planFailover applies the request's loss limit to lost, and adds the consent to each loss that remains.
@@ -73,24 +107,24 @@ func planFailover(lost *tarnv1.PreviewFailoverResponse, req *tarnv1.FailOverHost
 func promoteAll(ctx context.Context, api *client.Client, lost *tarnv1.PreviewFailoverResponse, req *tarnv1.FailOverHostRequest) (map[string]string, error) {
 	served := make(map[string]bool)
 	for _, s := range lost.GetShares() {
-		served[s.GetShareId()] = true
+		served[s.GetShareId()] = !slices.Contains(s.GetObstacles(), tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_OWNER_REPORTS)
 	}
 	var mu sync.Mutex
 	refusals := make(map[string]string)
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(promotionsAtOnce)
+	group.SetLimit(PromotionsAtOnce)
 	for _, consent := range req.GetConsents() {
 		if !served[consent.GetShareId()] {
 			continue
 		}
 		group.Go(func() error {
-			err := promote(ctx, api, consent, req)
-			if err == nil || interrupts(err) {
+			why, err := Refusal(promote(ctx, api, consent, req))
+			if why == "" {
 				return err
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			refusals[consent.GetShareId()] = messageOf(err)
+			refusals[consent.GetShareId()] = why
 			return nil
 		})
 	}

@@ -131,12 +131,41 @@ func Loss(l *tarnv1.Loss) string {
 	}
 	switch d := l.GetDivergentCopy(); {
 	case d == nil:
-		return text + "; replica " + l.GetReplicaId() + " has it, and puts it aside when its host is back; if it is deleted before, `tarn host orphans list` has it"
+		return text + " may be lost; replica " + l.GetReplicaId() + " has any such writes, and puts them aside when its host is back; if it is deleted before, `tarn host orphans list` has them"
 	case d.GetGuid() == 0: // the GUID is hidden from project members
 		return text + "; it is kept aside, and an operator can read it"
 	default:
 		return text + fmt.Sprintf("; it is kept aside: tarn replica divergent show %d", d.GetGuid())
 	}
+}
+
+// AdminState returns the state that operators have given a host.
+func AdminState(h *tarnv1.Host) string {
+	switch state := Enum(h.GetAdminState()); {
+	case !h.GetEvacuated():
+		return state
+	case h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED:
+		return state + ",evacuated"
+	}
+	return "evacuated"
+}
+
+// Placement says whose place a replica takes, and whether its share may fail back to it.
+func Placement(r *tarnv1.Replica) string {
+	var parts []string
+	if id := r.GetSpareFor(); id != "" {
+		parts = append(parts, "a spare for replica "+id)
+	}
+	if id := r.GetMovesFrom(); id != "" {
+		parts = append(parts, "takes the place of replica "+id)
+	}
+	if wait := r.GetPlacementWait(); wait != "" {
+		parts = append(parts, wait)
+	}
+	if r.GetDisplacedInEpoch() > 0 {
+		parts = append(parts, "a failback makes it the active replica again")
+	}
+	return strings.Join(parts, "; ")
 }
 
 // Served is like ServedWord, but adds the reason and since when the share has not been served.

@@ -35,6 +35,7 @@ const (
 	OwnerKey        = "tarn:owner"
 	QuotaKey        = "tarn:quota"
 	RateLimitKey    = "tarn:rate_limit"
+	RepairAfterKey  = "tarn:repair_after"
 	ReplicasKey     = "tarn:replicas"
 	RPOKey          = "tarn:rpo"
 	SquashKey       = "tarn:squash"

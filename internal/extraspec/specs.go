@@ -226,6 +226,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		AddressPoolKey:     func(string) error { return nil }, // raftfsm checks that the pool exists
 		LockGraceKey:       checkLockGrace,
 		ReplicasKey:        checkReplicas,
+		RepairAfterKey:     func(v string) error { _, err := parseRepairAfter(v); return err },
 		OnIsolationKey:     oneOf("serve", "stop"),
 		QuotaKey:           oneOf("size", "none"),
 		FsidOnLossKey:      func(v string) (err error) { s.KeepFsidOnLoss, err = parseFsidOnLoss(v); return err },
@@ -313,6 +314,17 @@ func AutoFailover(specs map[string]string) time.Duration {
 		return 0
 	}
 	return age
+}
+
+// DefaultRepairAfter is how long a copy has to be lost before a share without tarn:repair_after gets a spare.
+const DefaultRepairAfter = 30 * time.Minute
+
+// RepairAfter returns tarn:repair_after. 0 means never. An invalid value counts as absent.
+func RepairAfter(specs map[string]string) time.Duration {
+	if after, err := parseRepairAfter(specs[RepairAfterKey]); err == nil {
+		return after
+	}
+	return DefaultRepairAfter
 }
 
 // Encrypted reports whether tarn:encryption is on.

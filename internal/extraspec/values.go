@@ -92,6 +92,18 @@ func parseAutoFailover(s string) (time.Duration, error) {
 	return d, nil
 }
 
+var errRepairAfter = errors.New("must be never, or a duration of at least 1m, such as 30m, 4h or 2d")
+
+func parseRepairAfter(s string) (time.Duration, error) {
+	if strings.EqualFold(s, "never") {
+		return 0, nil
+	}
+	if d, err := ParseAge(s); err == nil && d >= time.Minute {
+		return d, nil
+	}
+	return 0, errRepairAfter
+}
+
 // parseFsidOnLoss parses tarn:fsid_on_loss. keep is true if a failover that lost data keeps the file
 // system id.
 func parseFsidOnLoss(s string) (keep bool, err error) {

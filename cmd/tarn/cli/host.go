@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -22,6 +23,8 @@ type hostCmd struct {
 	Disable  hostDisable  `cmd:"" help:"Place no new replicas on a host. Its existing replicas stay."`
 	Drain    hostDrain    `cmd:"" help:"Move all replicas of a host to other hosts."`
 	Failover hostFailover `cmd:"" help:"Fail over every share that a lost host served."`
+	Evacuate hostEvacuate `cmd:"" help:"Move the shares off a host without loss, as before a reboot. Its copies stay."`
+	Failback hostFailback `cmd:"" help:"Return the shares that a failover or an evacuation has moved off a host, without loss."`
 	Replace  hostReplace  `cmd:"" help:"Replace a lost or retired host with another host."`
 	Remove   hostRemove   `cmd:"" help:"Remove a host that is lost or has no replicas from the cluster."`
 	Orphans  hostOrphans  `cmd:"" help:"Datasets on hosts that no longer belong to a replica; operators only."`
@@ -34,7 +37,7 @@ var hostView = view[*tarnv1.Host]{
 		{"NAME", (*tarnv1.Host).GetName},
 		{"ZONE", (*tarnv1.Host).GetAvailabilityZone},
 		{"STATE", display.HostState},
-		{"ADMIN STATE", func(h *tarnv1.Host) string { return enumText(h.GetAdminState()) }},
+		{"ADMIN STATE", display.AdminState},
 		{"REPLICAS", func(h *tarnv1.Host) string { return fmt.Sprint(h.GetReplicaCount()) }},
 		{"POOLS", func(h *tarnv1.Host) string { return poolNames(h, ",") }},
 		{"ADDRESS", hostAddress},
@@ -46,7 +49,7 @@ var hostView = view[*tarnv1.Host]{
 		{"State", func(h *tarnv1.Host) string { return enumText(h.GetState()) }},
 		{"Unreachable since", func(h *tarnv1.Host) string { return stampText(h.GetUnreachableAt()) }},
 		{"Refused", refusedText},
-		{"Admin state", func(h *tarnv1.Host) string { return enumText(h.GetAdminState()) }},
+		{"Admin state", display.AdminState},
 		{"Reason", (*tarnv1.Host).GetDisabledReason},
 		{"Not in force yet", heldText},
 		{"Drain waits for", func(h *tarnv1.Host) string { return strings.Join(h.GetDrainBlockers(), "\n") }},
@@ -171,7 +174,7 @@ type hostDrain struct {
 	hostArg
 	Reason       string `help:"Reason, which tarn host show displays." default:"drained by an operator"`
 	EndAddresses bool   `help:"Also move shares into a subnet where they lose their service address."`
-	DryRun       bool   `help:"Print the conditions that would block the drain, and change nothing."`
+	DryRun       bool   `help:"Print where each replica would go and what would block the drain, and change nothing."`
 }
 
 func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -179,16 +182,46 @@ func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	h, err := api.Hosts.DrainHost(ctx, &tarnv1.DisableHostRequest{Id: id, Reason: c.Reason, EndAddresses: c.EndAddresses, DryRun: c.DryRun})
-	if err != nil {
+	req := &tarnv1.DisableHostRequest{Id: id, Reason: c.Reason, EndAddresses: c.EndAddresses, DryRun: true}
+	h, err := api.Hosts.DrainHost(ctx, req)
+	if c.DryRun {
+		if err != nil {
+			return err
+		}
+		return c.printPlan(a, h)
+	}
+	for _, m := range h.GetDrainMoves() {
+		if m.GetSharesZone() {
+			fmt.Fprintf(a.stderr, "share %s: %s\n", command.Printable(moveName(m)), command.Printable(moveNote(m)))
+		}
+	}
+	req.DryRun = false
+	if h, err = api.Hosts.DrainHost(ctx, req); err != nil {
 		return err
 	}
-	if c.Wait && !c.DryRun {
+	if c.Wait {
 		if h, err = a.awaitDrained(ctx, c.waitFlags, h); err != nil {
 			return err
 		}
 	}
 	return hostView.printOne(a, a.stdout, h)
+}
+
+// printPlan prints the result of a dry run. With --wait it fails as the command would, if the drain needs an operator.
+func (c *hostDrain) printPlan(a *app, h *tarnv1.Host) error {
+	if err := hostView.printOne(a, a.stdout, h); err != nil {
+		return err
+	}
+	if a.Output == "table" && !a.Quiet && len(h.GetDrainMoves()) > 0 {
+		fmt.Fprintln(a.stdout)
+		if err := moveView.printList(a, a.stdout, h.GetDrainMoves()); err != nil {
+			return err
+		}
+	}
+	if c.Wait && (len(h.GetDrainObstacles()) > 0 || slices.ContainsFunc(h.GetDrainMoves(), isBlocked)) {
+		return fail(exitUnavailable, "the drain of %s would not end without an operator", h.GetName()).next("do what the plan says; then repeat the command")
+	}
+	return nil
 }
 
 func (a *app) awaitDrained(ctx context.Context, flags waitFlags, h *tarnv1.Host) (*tarnv1.Host, error) {
@@ -305,27 +338,5 @@ func (c *poolList) Run(ctx context.Context, a *app, api *client.Client) error {
 			Consistency: pageFlags{Stale: c.Stale}.consistency(), ShareType: c.ShareType,
 		})
 		return answer.GetPools(), err
-	})
-}
-
-var zoneView = view[*tarnv1.AvailabilityZone]{
-	id: (*tarnv1.AvailabilityZone).GetName,
-	list: []column[*tarnv1.AvailabilityZone]{
-		{"NAME", (*tarnv1.AvailabilityZone).GetName},
-		{"HOSTS", func(z *tarnv1.AvailabilityZone) string { return fmt.Sprint(z.GetHosts()) }},
-		{"CREATED", func(z *tarnv1.AvailabilityZone) string { return stampText(z.GetCreatedAt()) }},
-	},
-}
-
-type zoneCmd struct {
-	List zoneList `cmd:"" help:"List availability zones."`
-}
-
-type zoneList struct{ watchFlags }
-
-func (c *zoneList) Run(ctx context.Context, a *app, api *client.Client) error {
-	return zoneView.watchList(ctx, a, c.watchFlags, func(ctx context.Context) ([]*tarnv1.AvailabilityZone, error) {
-		answer, err := api.Hosts.ListAvailabilityZones(ctx, &tarnv1.ListAvailabilityZonesRequest{})
-		return answer.GetAvailabilityZones(), err
 	})
 }

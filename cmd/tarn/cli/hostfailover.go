@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/cmd/tarn/command"
@@ -20,31 +21,58 @@ import (
 
 type hostFailover struct {
 	hostArg
+	failoverFlags
+}
+
+// failoverFlags are the flags of the failover of a host or a zone.
+type failoverFlags struct {
 	command.YesFlag
 	Reason           string         `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
 	MaxLoss          *time.Duration `help:"Skip shares whose best replica lagged by more than this when the host stopped responding." placeholder:"DURATION"`
-	AttestHostIsDown bool           `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
+	AttestHostIsDown bool           `help:"Attest that you have made sure that each lost host is off. This is recorded in the audit log."`
 	DryRun           bool           `help:"Print the plan for each share, and change nothing."`
 	Timeout          time.Duration  `help:"How long to wait until the shares have failed over." default:"10m"`
 }
 
-// Run fails over every share that a lost host served. The remaining shares are derived from the
-// cluster's state, so a second run resumes an interrupted one.
+// lostPlace is a host or a zone, and the method that fails it over.
+type lostPlace struct {
+	noun, name string
+	call       func(context.Context, *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error)
+}
+
 func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) error {
-	req := &tarnv1.FailOverHostRequest{Id: c.Host, DryRun: true}
-	if c.MaxLoss != nil {
-		req.MaxLoss = durationpb.New(*c.MaxLoss)
-	}
-	answer, err := runWorkflow(ctx, api, api.Hosts.FailOverHost, workflow.FailOverHost, req)
-	if err != nil {
-		return err
-	}
 	if h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.Host}); h.GetCapabilities()["writable_replication"] == "true" {
 		fmt.Fprintln(a.stderr, "writable shares are left out: one with three replicas goes on by itself while two work, and one with a single replica waits for its host")
 	}
-	plan := newFailoverPlan(answer)
-	if err := plan.print(a, c.AttestHostIsDown); err != nil || c.DryRun {
+	err := c.failOver(ctx, a, lostPlace{"host", c.Host, func(ctx context.Context, req *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error) {
+		return runWorkflow(ctx, api, api.Hosts.FailOverHost, workflow.FailOverHost, req)
+	}})
+	if c.DryRun && connect.CodeOf(err) == connect.CodeFailedPrecondition { // it is refused, as the command would be
+		if alive, _ := api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: c.Host}); alive != nil && !alive.GetSilent() {
+			return cmp.Or((&failoverPlan{lost: alive}).print(a, false), err)
+		}
+	}
+	return err
+}
+
+// failOver fails over every share that a lost host or zone served. The remaining shares are derived from the
+// cluster's state, so a second run resumes an interrupted one.
+func (c *failoverFlags) failOver(ctx context.Context, a *app, at lostPlace) error {
+	plan, err := c.plan(ctx, a, at)
+	if err == nil && !c.DryRun && at.noun == "zone" {
+		err = workflow.CheckZoneIsLost(plan.lost)
+	}
+	if err != nil {
 		return err
+	}
+	if err := plan.print(a, c.AttestHostIsDown); err != nil {
+		return err
+	}
+	if err := workflow.CheckStopped(plan.lost, c.AttestHostIsDown); err != nil && len(plan.going) > 0 {
+		return fail(exitRefused, "%w", err).next("switch it off, then `%s --reason WHY --attest-host-is-down`", c.again(plan))
+	}
+	if c.DryRun {
+		return plan.staying("would not be taken over", slices.DeleteFunc(plan.lost.GetShares(), func(s *tarnv1.ShareFailover) bool { return s.GetObstacle() == "" }))
 	}
 	if len(plan.going) > 0 {
 		if err := c.requireConsent(ctx, a, plan); err != nil {
@@ -57,21 +85,45 @@ func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) erro
 	return plan.summarize(a)
 }
 
+// plan asks for the plan. The hosts of a zone fall silent one by one, so it waits until each has either reported or is silent.
+func (c *failoverFlags) plan(ctx context.Context, a *app, at lostPlace) (*failoverPlan, error) {
+	req, began := &tarnv1.FailOverHostRequest{Id: at.name, DryRun: true}, time.Now()
+	if c.MaxLoss != nil {
+		req.MaxLoss = durationpb.New(*c.MaxLoss)
+	}
+	answer, err := at.call(ctx, req)
+	if answer.GetPlan().GetUnheardFor() != nil {
+		err = a.await(ctx, waitFlags{Timeout: c.Timeout}, "zone "+at.name, func(ctx context.Context) (p progress, err error) {
+			waited := time.Since(began)
+			answer, err = at.call(ctx, req)
+			return progress{done: answer.GetPlan().GetUnheardFor().AsDuration() < waited, text: "waits for a sign of its hosts", fraction: -1}, err
+		})
+	}
+	p := &failoverPlan{lostPlace: at, lost: answer.GetPlan(), going: answer.GetConsents(), stays: map[string]string{}}
+	for _, s := range p.lost.GetShares() {
+		p.stays[s.GetShareId()] = s.GetObstacle()
+	}
+	p.name = cmp.Or(p.lost.GetHostName(), at.name)
+	return p, err
+}
+
+// again returns the command without its consent.
+func (c *failoverFlags) again(p *failoverPlan) string {
+	text := "tarn " + p.noun + " failover " + shellWord(p.name)
+	if c.MaxLoss != nil {
+		text += " --max-loss " + c.MaxLoss.String()
+	}
+	return text
+}
+
 // failoverPlan is the plan that is printed, and to which the user consents.
 type failoverPlan struct {
+	lostPlace
 	lost *tarnv1.PreviewFailoverResponse
 	// going has the consent for each share that has a replica which can take over.
 	going []*tarnv1.FailoverConsent
 	// stays maps a share's id to the reason why it was skipped, or to the error of its promotion.
 	stays map[string]string
-}
-
-func newFailoverPlan(answer *tarnv1.FailOverHostResponse) *failoverPlan {
-	p := &failoverPlan{lost: answer.GetPlan(), going: answer.GetConsents(), stays: make(map[string]string)}
-	for _, s := range p.lost.GetShares() {
-		p.stays[s.GetShareId()] = s.GetObstacle()
-	}
-	return p
 }
 
 var shareFailoverView = view[*tarnv1.ShareFailover]{
@@ -100,11 +152,15 @@ func failoverLoss(s *tarnv1.ShareFailover) string {
 }
 
 func (p *failoverPlan) print(a *app, attested bool) error {
-	name := p.lost.GetHostName()
+	name := workflow.Place(p.lost)
+	if !p.lost.GetSilent() {
+		fmt.Fprintf(a.stderr, "%s is alive, and serves %s. If it were lost now:\n", name, command.Plural(len(p.lost.GetShares()), "share"))
+		return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
+	}
 	if pools, since := p.lost.GetLostPools(), command.ShortDuration(p.lost.GetSilentFor().AsDuration()); len(pools) > 0 {
-		fmt.Fprintf(a.stderr, "pool %s of host %s has been gone or suspended for %s", strings.Join(pools, " and "), name, since)
+		fmt.Fprintf(a.stderr, "pool %s of %s has been gone or suspended for %s", strings.Join(pools, " and "), name, since)
 	} else {
-		fmt.Fprintf(a.stderr, "host %s has not been heard of for %s", name, since)
+		fmt.Fprintf(a.stderr, "%s has not been heard of for %s", name, since)
 	}
 	if len(p.lost.GetShares()) == 0 {
 		fmt.Fprintln(a.stderr, ", and serves no share")
@@ -114,7 +170,7 @@ func (p *failoverPlan) print(a *app, attested bool) error {
 		fmt.Fprintf(a.stderr, ", and nothing can take its %s over\n", command.Plural(len(p.lost.GetShares()), "share"))
 		return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 	}
-	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; writes accepted since the last contact with the host are lost as well.\n",
+	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; writes accepted since the last contact are lost as well.\n",
 		len(p.going), command.Plural(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
 	return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 }
@@ -144,15 +200,7 @@ func (v view[T]) printMachineList(a *app, items []T) error {
 // requireConsent returns an error unless the user agrees to the printed plan and gives a reason.
 // Unlike other commands it requires --yes in scripts, because the lost writes cannot be recovered by
 // repeating a command.
-func (c *hostFailover) requireConsent(ctx context.Context, a *app, p *failoverPlan) error {
-	name := p.lost.GetHostName()
-	again := "tarn host failover " + name
-	if c.MaxLoss != nil {
-		again += " --max-loss " + c.MaxLoss.String()
-	}
-	if err := workflow.CheckStopped(p.lost, c.AttestHostIsDown); err != nil {
-		return fail(exitRefused, "%w", err).next("switch it off, then `%s --reason WHY --attest-host-is-down`", again)
-	}
+func (c *failoverFlags) requireConsent(ctx context.Context, a *app, p *failoverPlan) error {
 	person := a.WillAsk(false)
 	if person && c.Reason == "" {
 		var err error
@@ -161,7 +209,7 @@ func (c *hostFailover) requireConsent(ctx context.Context, a *app, p *failoverPl
 		}
 	}
 	if c.Reason == "" || !c.Yes && !person {
-		return fail(exitRefused, "nothing was done yet").next("`%s --yes --reason WHY` takes the shares over", again)
+		return fail(exitRefused, "nothing was done yet").next("`%s --yes --reason WHY` takes the shares over", c.again(p))
 	}
 	return a.Confirm(ctx, c.Yes, "This takes %s over and loses what is printed above.", command.Plural(len(p.going), "share"))
 }
@@ -170,20 +218,19 @@ func (c *hostFailover) requireConsent(ctx context.Context, a *app, p *failoverPl
 const consentsPerCall = 256
 
 // takeOver starts the promotions of the plan and waits until none of them is running.
-func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) error {
-	again := "`tarn host failover " + p.lost.GetHostName() + "` goes on with what is left"
-	a.SetPending("the shares that were begun are taken over all the same", again)
+func (c *failoverFlags) takeOver(ctx context.Context, a *app, p *failoverPlan) error {
+	a.SetPending("the shares that were begun are taken over all the same", "`"+c.again(p)+"` goes on with what is left")
 	for consents := range slices.Chunk(p.going, consentsPerCall) {
-		answer, err := runWorkflow(ctx, a.api, a.api.Hosts.FailOverHost, workflow.FailOverHost, &tarnv1.FailOverHostRequest{
-			Id: p.lost.GetHostId(), Consents: consents, Reason: c.Reason, AttestHostIsDown: c.AttestHostIsDown,
+		answer, err := p.call(ctx, &tarnv1.FailOverHostRequest{
+			Id: cmp.Or(p.lost.GetHostId(), p.lost.GetZone()), Consents: consents, Reason: c.Reason, AttestHostIsDown: c.AttestHostIsDown,
 		})
 		if err != nil {
 			return err
 		}
 		maps.Copy(p.stays, answer.GetRefusals())
 	}
-	return a.await(ctx, waitFlags{Timeout: c.Timeout}, "failover of "+p.lost.GetHostName(), func(ctx context.Context) (progress, error) {
-		lost, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: p.lost.GetHostId()})
+	return a.await(ctx, waitFlags{Timeout: c.Timeout}, "failover of "+p.name, func(ctx context.Context) (progress, error) {
+		lost, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: p.lost.GetHostId(), Zone: p.lost.GetZone()})
 		if err != nil {
 			return progress{}, err
 		}
@@ -235,23 +282,33 @@ func (p *failoverPlan) progress() progress {
 // if there are any.
 func (p *failoverPlan) summarize(a *app) error {
 	a.Pending = command.Pending{}
+	switch {
+	case len(p.lost.GetShares()) > 0:
+		return p.staying("not taken over", p.lost.GetShares())
+	case len(p.going) == 0:
+	case len(p.lost.GetLostPools()) > 0:
+		fmt.Fprintln(a.stderr, "the lost pool serves no share any more; writes that exist only there are kept as a divergent copy if it returns")
+	default:
+		fmt.Fprintf(a.stderr, "%s serves no share any more; writes that exist only there are kept as a divergent copy when it returns\n", workflow.Place(p.lost))
+		fmt.Fprintf(a.stderr, "then `tarn %s failback %s` brings the shares back\n", p.noun, shellWord(p.name))
+	}
+	return nil
+}
+
+// staying returns an error that names the shares with the reason why each stays, or nil if there are none.
+func (p *failoverPlan) staying(verdict string, shares []*tarnv1.ShareFailover) error {
 	var lines []string
-	for _, s := range p.lost.GetShares() {
+	for _, s := range shares {
 		why := cmp.Or(p.stays[s.GetShareId()], s.GetObstacle(),
 			"its promotion ended without a change; `tarn message list --resource "+s.GetReplicaId()+"` says why")
 		lines = append(lines, "  "+command.Printable(truncated((*tarnv1.ShareFailover).GetShareName)(s))+": "+command.Printable(why))
 	}
-	if len(lines) == 0 && len(p.going) == 0 {
-		return nil
-	}
-	if len(lines) == 0 && len(p.lost.GetLostPools()) > 0 {
-		fmt.Fprintln(a.stderr, "the lost pool serves no share any more; writes that exist only there are kept as a divergent copy if it returns")
-		return nil
-	}
 	if len(lines) == 0 {
-		fmt.Fprintf(a.stderr, "host %s serves no share any more; writes that exist only there are kept as a divergent copy when it returns\n", p.lost.GetHostName())
 		return nil
 	}
-	return fail(exitRefused, "%s of host %s not taken over:\n%s", command.Plural(len(lines), "share"), p.lost.GetHostName(), strings.Join(lines, "\n")).
-		next("the same command tries again; what stays is served again when the host is back")
+	refusal := fail(exitRefused, "%s of %s %s:\n%s", command.Plural(len(lines), "share"), workflow.Place(p.lost), verdict, strings.Join(lines, "\n"))
+	if !p.lost.GetSilent() && p.noun == "zone" {
+		return refusal.next("`tarn replica create SHARE --zone ZONE --wait` gives a share a copy in another zone")
+	}
+	return refusal.next("the same command tries again; what stays is served again when the host is back")
 }

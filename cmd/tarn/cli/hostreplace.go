@@ -24,6 +24,7 @@ type hostReplace struct {
 	command.YesFlag
 	By               string        `name:"to" aliases:"by" required:"" help:"Replacement host, as HOST or HOST#POOL." placeholder:"HOST"`
 	AttestHostIsDown bool          `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
+	DryRun           bool          `help:"Print where each replica would go, and change nothing."`
 	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
 }
 
@@ -35,7 +36,7 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	lost, err := c.begin(ctx, a, r.Old)
-	if err != nil {
+	if err != nil || c.DryRun {
 		return err
 	}
 	req := &tarnv1.ReplaceHostRequest{Id: r.Old.GetId(), By: c.By, Force: lost, Reason: c.reason()}
@@ -55,18 +56,44 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	return (&hostRemove{hostArg{r.Old.GetName()}, c.YesFlag}).Run(ctx, a, api)
 }
 
-// begin asks for confirmation, and fails the old host's shares over if it is silent. lost is true if
+// begin prints the plan, asks for confirmation, and fails the old host's shares over if it is silent. lost is true if
 // the whole host is silent, and not only a pool.
 func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost bool, err error) {
 	preview, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: old.GetId()})
+	if err != nil {
+		return false, err
+	}
+	lost = preview.GetSilent() && len(preview.GetLostPools()) == 0
+	moves, err := c.plan(ctx, a, &tarnv1.ReplaceHostRequest{Id: old.GetId(), By: c.By, Force: lost, Reason: c.reason(), DryRun: true})
 	if err == nil {
-		err = a.Confirm(ctx, c.Yes, "This makes the %s of %s anew on %s, deletes the old ones, and removes %[2]s with its control-plane node.",
-			command.Plural(int(old.GetReplicaCount()), "replica"), old.GetName(), c.By)
+		err = a.Confirm(ctx, c.Yes || c.DryRun, "This makes the %s of %s anew, deletes the old ones, and removes %[2]s with its control-plane node.",
+			command.Plural(int(old.GetReplicaCount()), "replica"), old.GetName())
 	}
 	if err == nil && preview.GetSilent() && len(preview.GetShares()) > 0 {
-		err = (&hostFailover{hostArg: c.hostArg, YesFlag: c.YesFlag, Reason: c.reason(), AttestHostIsDown: c.AttestHostIsDown, Timeout: c.Timeout}).Run(ctx, a, a.api)
+		flags := failoverFlags{YesFlag: c.YesFlag, Reason: c.reason(), AttestHostIsDown: c.AttestHostIsDown, DryRun: c.DryRun, Timeout: c.Timeout}
+		err = (&hostFailover{c.hostArg, flags}).Run(ctx, a, a.api)
 	}
-	return preview.GetSilent() && len(preview.GetLostPools()) == 0, err
+	if err == nil && c.DryRun {
+		err = unmoved(moves, "would stay")
+	}
+	return lost, err
+}
+
+// plan prints where each replica goes. An older cluster does not say.
+func (c *hostReplace) plan(ctx context.Context, a *app, req *tarnv1.ReplaceHostRequest) ([]*tarnv1.PlannedMove, error) {
+	h, err := a.api.Hosts.ReplaceHost(ctx, req)
+	moves := h.GetDrainMoves()
+	switch {
+	case connect.CodeOf(err) == connect.CodeUnimplemented && !c.DryRun:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case c.DryRun:
+		return moves, moveView.printList(a, a.stdout, moves)
+	case len(moves) > 0 && a.Output == "table" && !a.Quiet:
+		return moves, moveView.printList(a, a.stderr, moves)
+	}
+	return moves, nil
 }
 
 func (c *hostReplace) reason() string { return "is replaced by " + c.By }

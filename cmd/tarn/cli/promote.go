@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
@@ -103,12 +105,34 @@ func (c *promoteCmd) target(s *tarnv1.Share, all []*tarnv1.Replica) (*tarnv1.Rep
 	return nil, usage("which copy of %s takes over?", command.Printable(s.GetName())).next("give --to with one of these: %s", strings.Join(places, ", "))
 }
 
+// check returns the refusal that the promotion would get.
+func (c *promoteCmd) check(ctx context.Context, a *app, to *tarnv1.Replica) error {
+	if c.Force && a.Because == "" {
+		return usage("--force needs --reason").next("say why with --reason WHY")
+	}
+	preview, err := a.api.Replicas.PreviewPromotion(ctx, &tarnv1.GetRequest{Id: to.GetId()})
+	obstacle := preview.GetObstacle()
+	if c.Force {
+		obstacle = preview.GetForcedObstacle()
+	}
+	switch {
+	case connect.CodeOf(err) == connect.CodeUnimplemented && !c.DryRun: // an older node
+		return nil
+	case obstacle != "":
+		return fail(exitRefused, "%s", obstacle).next("`tarn replica list %s` shows its copies", shellWord(c.Share))
+	}
+	return err
+}
+
 // plan prints the steps of the promotion, and asks for confirmation. It refuses a planned one if the owner's host is down.
 func (c *promoteCmd) plan(ctx context.Context, a *app, s *tarnv1.Share, to *tarnv1.Replica, all []*tarnv1.Replica) error {
 	from := all[max(0, slices.IndexFunc(all, isActive))]
 	host, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: from.GetHostId()}) // only operators see hosts
 	if host.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !c.Force {
 		return ownerIsDead(host.GetName())
+	}
+	if err := c.check(ctx, a, to); err != nil {
+		return err
 	}
 	old, heir, members := display.PlaceAmong(from, all), display.PlaceAmong(to, all), ""
 	if s.GetTree() != nil {

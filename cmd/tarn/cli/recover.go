@@ -95,7 +95,7 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	if c.DryRun && len(plan.GetShares()) > 0 {
 		printLeft(a.stderr, req, plan)
 		c.finishBackups(a, req, plan, own.Name)
-		return nil
+		return incomplete(req, plan)
 	}
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() == "" }) {
 		if plan, err = c.begin(ctx, a, own.Defaults(), req, plan); err != nil {

@@ -57,6 +57,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Used", func(r *tarnv1.Replica) string { return bytesText(r.GetObserved().GetUsedBytes()) }},
 		{"Head", headText},
 		{"Own policy", (*tarnv1.Replica).GetKeep},
+		{"Placement", display.Placement},
 		{"May be away", offsiteText},
 		{"History", func(r *tarnv1.Replica) string { return extentText(r.GetObserved().GetHistory()) }},
 		{"Key", func(r *tarnv1.Replica) string { return keyText(r.GetObserved()) }},

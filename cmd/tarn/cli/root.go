@@ -41,18 +41,20 @@ type root struct {
 	ShareType    shareTypeCmd          `cmd:"" group:"shares" help:"Named sets of extra specs that control placement and replication."`
 	AllowDataset local.AllowDatasetCmd `cmd:"" group:"shares" name:"allow-dataset" help:"As root, let tarn keep a dataset of this machine in place, also below /var or /opt."`
 
-	Host             hostCmd          `cmd:"" group:"cluster" help:"Storage hosts."`
-	Pool             poolCmd          `cmd:"" group:"cluster" help:"Storage pools, as the scheduler sees them."`
-	AvailabilityZone zoneCmd          `cmd:"" group:"cluster" name:"availability-zone" help:"Availability zones."`
-	Notify           notifyCmd        `cmd:"" group:"cluster" help:"Receivers of notifications: mail, webhooks, ntfy and heartbeats."`
-	Check            checkCmd         `cmd:"" group:"cluster" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
-	UI               uiCmd            `cmd:"" group:"cluster" name:"ui" help:"Serve the web pages on loopback with your credentials, and print a link that logs in once."`
-	Events           eventsCmd        `cmd:"" group:"cluster" help:"List recent changes, or print them as they happen with --follow."`
-	Message          messageCmd       `cmd:"" group:"cluster" help:"Messages that explain why a background operation failed."`
-	Prometheus       prometheusCmd    `cmd:"" group:"cluster" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`
-	Runbook          runbookCmd       `cmd:"" group:"cluster" help:"Print the instructions for handling an alert."`
-	Operator         operatorCmd      `cmd:"" group:"cluster" help:"Administration of the control plane."`
-	Restore          local.RestoreCmd `cmd:"" group:"cluster" help:"Restore the control plane from a backup, on this machine. For files see tarn file."`
+	Host             hostCmd             `cmd:"" group:"cluster" help:"Storage hosts."`
+	Pool             poolCmd             `cmd:"" group:"cluster" help:"Storage pools, as the scheduler sees them."`
+	Zone             zoneCmd             `cmd:"" group:"cluster" help:"Availability zones: their state, failover, evacuation and failback; operators only."`
+	Rebalance        rebalanceCmd        `cmd:"" group:"cluster" help:"Move copies from full pools to empty ones. No active replica moves."`
+	AvailabilityZone availabilityZoneCmd `cmd:"" group:"cluster" name:"availability-zone" help:"The names of the availability zones, for all users."`
+	Notify           notifyCmd           `cmd:"" group:"cluster" help:"Receivers of notifications: mail, webhooks, ntfy and heartbeats."`
+	Check            checkCmd            `cmd:"" group:"cluster" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
+	UI               uiCmd               `cmd:"" group:"cluster" name:"ui" help:"Serve the web pages on loopback with your credentials, and print a link that logs in once."`
+	Events           eventsCmd           `cmd:"" group:"cluster" help:"List recent changes, or print them as they happen with --follow."`
+	Message          messageCmd          `cmd:"" group:"cluster" help:"Messages that explain why a background operation failed."`
+	Prometheus       prometheusCmd       `cmd:"" group:"cluster" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`
+	Runbook          runbookCmd          `cmd:"" group:"cluster" help:"Print the instructions for handling an alert."`
+	Operator         operatorCmd         `cmd:"" group:"cluster" help:"Administration of the control plane."`
+	Restore          local.RestoreCmd    `cmd:"" group:"cluster" help:"Restore the control plane from a backup, on this machine. For files see tarn file."`
 
 	User         userCmd         `cmd:"" group:"tenants" help:"Users with a token, and revoked certificates."`
 	Policy       policyCmd       `cmd:"" group:"tenants" help:"Rules for which users may perform which actions."`

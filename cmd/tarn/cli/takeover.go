@@ -119,7 +119,7 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 	if err != nil {
 		return err
 	}
-	failover := hostFailover{Reason: cmp.Or(c.Reason, h.GetName()+" is off"), AttestHostIsDown: true, Timeout: c.Timeout}
+	failover := hostFailover{failoverFlags: failoverFlags{Reason: cmp.Or(c.Reason, h.GetName()+" is off"), AttestHostIsDown: true, Timeout: c.Timeout}}
 	failover.Host, failover.Yes = h.GetName(), !a.WillAsk(c.Yes)
 	return failover.Run(ctx, a, a.api)
 }

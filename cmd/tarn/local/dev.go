@@ -135,6 +135,7 @@ type devUp struct {
 	Servers   int    `help:"Number of control-plane nodes." default:"3"`
 	Agents    int    `help:"Number of storage hosts." default:"4"`
 	Zones     int    `help:"Number of availability zones." default:"2"`
+	Pace      int    `help:"Multiply all intervals and timeouts by this factor, up to 20, for slow machines." default:"1"`
 	Storage   string `help:"Storage engine: dir, or zfs for file-backed pools on this machine's ZFS (needs root)." default:"dir"`
 	Port      int    `help:"First of the four ports that each node uses on its own address; 0 picks free ports." default:"0"`
 	Writable  bool   `help:"Also serve shares of the replication type writable (experimental; needs root, GlusterFS and NFS-Ganesha)."`
@@ -181,7 +182,7 @@ func (c *devUp) cluster(a *App, d *DevCmd) (*dev.Cluster, error) {
 		return cluster, err
 	}
 	cluster, err := dev.Create(dir, binary, dev.Options{
-		Servers: c.Servers, Agents: c.Agents, Zones: c.Zones, Storage: c.Storage, Port: c.Port, Writable: c.Writable,
+		Servers: c.Servers, Agents: c.Agents, Zones: c.Zones, Storage: c.Storage, Port: c.Port, Writable: c.Writable, Pace: c.Pace,
 	})
 	if err != nil {
 		if c.Ephemeral {

@@ -752,7 +752,9 @@ type Assignment struct {
 	// The replica is being filled by a recovery, and has to get and keep every state of its source.
 	Recovering bool `protobuf:"varint,411,opt,name=recovering,proto3" json:"recovering,omitempty"`
 	// Set if the share has the extra spec tarn:backup.
-	Backup        BackupPart `protobuf:"varint,430,opt,name=backup,proto3,enum=tarn.v1.BackupPart" json:"backup,omitempty"`
+	Backup BackupPart `protobuf:"varint,430,opt,name=backup,proto3,enum=tarn.v1.BackupPart" json:"backup,omitempty"`
+	// The leader may have to delete a replica of the share, and needs HistoryExtent.list.
+	ListStates    bool `protobuf:"varint,440,opt,name=list_states,json=listStates,proto3" json:"list_states,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1156,6 +1158,13 @@ func (x *Assignment) GetBackup() BackupPart {
 		return x.Backup
 	}
 	return BackupPart_BACKUP_PART_UNSPECIFIED
+}
+
+func (x *Assignment) GetListStates() bool {
+	if x != nil {
+		return x.ListStates
+	}
+	return false
 }
 
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
@@ -3228,8 +3237,10 @@ type ReplicaReport struct {
 	RefusedRevertEpoch uint64 `protobuf:"varint,360,opt,name=refused_revert_epoch,json=refusedRevertEpoch,proto3" json:"refused_revert_epoch,omitempty"`
 	// The key is loaded, and key_file does not exist.
 	KeyFileMissing bool `protobuf:"varint,361,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The dataset of this copy was once the active one, and has not been received anew since.
+	Rejoined      bool `protobuf:"varint,440,opt,name=rejoined,proto3" json:"rejoined,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaReport) Reset() {
@@ -3545,6 +3556,13 @@ func (x *ReplicaReport) GetRefusedRevertEpoch() uint64 {
 func (x *ReplicaReport) GetKeyFileMissing() bool {
 	if x != nil {
 		return x.KeyFileMissing
+	}
+	return false
+}
+
+func (x *ReplicaReport) GetRejoined() bool {
+	if x != nil {
+		return x.Rejoined
 	}
 	return false
 }
@@ -4971,7 +4989,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xf7\x0f\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\x99\x10\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -5035,7 +5053,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"recovering\x18\x9b\x03 \x01(\bR\n" +
 	"recovering\x12,\n" +
-	"\x06backup\x18\xae\x03 \x01(\x0e2\x13.tarn.v1.BackupPartR\x06backup\"c\n" +
+	"\x06backup\x18\xae\x03 \x01(\x0e2\x13.tarn.v1.BackupPartR\x06backup\x12 \n" +
+	"\vlist_states\x18\xb8\x03 \x01(\bR\n" +
+	"listStates\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -5205,7 +5225,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xe6\r\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x83\x0e\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -5255,7 +5275,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bmoved_to\x18\xc0\x02 \x01(\v2\x0e.tarn.v1.PlaceR\amovedTo\x12(\n" +
 	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\x121\n" +
 	"\x14refused_revert_epoch\x18\xe8\x02 \x01(\x04R\x12refusedRevertEpoch\x12)\n" +
-	"\x10key_file_missing\x18\xe9\x02 \x01(\bR\x0ekeyFileMissing\"\xe4\x01\n" +
+	"\x10key_file_missing\x18\xe9\x02 \x01(\bR\x0ekeyFileMissing\x12\x1b\n" +
+	"\brejoined\x18\xb8\x03 \x01(\bR\brejoined\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +

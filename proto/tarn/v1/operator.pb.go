@@ -40,6 +40,9 @@ const (
 	// The replica lacks a user snapshot that another replica has.
 	FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING FailoverObstacle = 9
 	FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST        FailoverObstacle = 10
+	FailoverObstacle_FAILOVER_OBSTACLE_SAME_ZONE        FailoverObstacle = 11
+	// Other hosts of the zone are lost, but that of the active replica reports.
+	FailoverObstacle_FAILOVER_OBSTACLE_OWNER_REPORTS FailoverObstacle = 12
 )
 
 // Enum value maps for FailoverObstacle.
@@ -56,6 +59,8 @@ var (
 		8:  "FAILOVER_OBSTACLE_DATA_DAMAGED",
 		9:  "FAILOVER_OBSTACLE_SNAPSHOT_MISSING",
 		10: "FAILOVER_OBSTACLE_POOL_LOST",
+		11: "FAILOVER_OBSTACLE_SAME_ZONE",
+		12: "FAILOVER_OBSTACLE_OWNER_REPORTS",
 	}
 	FailoverObstacle_value = map[string]int32{
 		"FAILOVER_OBSTACLE_UNSPECIFIED":      0,
@@ -69,6 +74,8 @@ var (
 		"FAILOVER_OBSTACLE_DATA_DAMAGED":     8,
 		"FAILOVER_OBSTACLE_SNAPSHOT_MISSING": 9,
 		"FAILOVER_OBSTACLE_POOL_LOST":        10,
+		"FAILOVER_OBSTACLE_SAME_ZONE":        11,
+		"FAILOVER_OBSTACLE_OWNER_REPORTS":    12,
 	}
 )
 
@@ -288,7 +295,9 @@ func (x *DisableHostRequest) GetDryRun() bool {
 type PreviewFailoverRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id or name of the host.
-	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// In place of id: all hosts of this zone.
+	Zone          string `protobuf:"bytes,440,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -330,6 +339,13 @@ func (x *PreviewFailoverRequest) GetId() string {
 	return ""
 }
 
+func (x *PreviewFailoverRequest) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
 type PreviewFailoverResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	HostId   string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
@@ -348,7 +364,11 @@ type PreviewFailoverResponse struct {
 	Shares []*ShareFailover `protobuf:"bytes,7,rep,name=shares,proto3" json:"shares,omitempty"`
 	// Set if the host still reports: its pools that are gone or suspended. Then only the shares of these
 	// pools are listed, and silent_for is the time since the last of them was lost.
-	LostPools     []string `protobuf:"bytes,270,rep,name=lost_pools,json=lostPools,proto3" json:"lost_pools,omitempty"`
+	LostPools []string `protobuf:"bytes,270,rep,name=lost_pools,json=lostPools,proto3" json:"lost_pools,omitempty"`
+	// Set for a zone, in place of host_id and host_name. silent is then true if any of its hosts is.
+	Zone string `protobuf:"bytes,440,opt,name=zone,proto3" json:"zone,omitempty"`
+	// For a zone with hosts that are not silent: the longest time since one of those was heard of.
+	UnheardFor    *durationpb.Duration `protobuf:"bytes,441,opt,name=unheard_for,json=unheardFor,proto3" json:"unheard_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -435,6 +455,20 @@ func (x *PreviewFailoverResponse) GetShares() []*ShareFailover {
 func (x *PreviewFailoverResponse) GetLostPools() []string {
 	if x != nil {
 		return x.LostPools
+	}
+	return nil
+}
+
+func (x *PreviewFailoverResponse) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *PreviewFailoverResponse) GetUnheardFor() *durationpb.Duration {
+	if x != nil {
+		return x.UnheardFor
 	}
 	return nil
 }
@@ -3965,7 +3999,7 @@ var File_tarn_v1_operator_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
-	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/problems.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\"\xa1\x01\n" +
+	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/problems.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\x1a\x13tarn/v1/zones.proto\"\xa1\x01\n" +
 	"\x10ListHostsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12+\n" +
 	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12(\n" +
@@ -3977,9 +4011,10 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12$\n" +
 	"\rend_addresses\x18\x8e\x02 \x01(\bR\fendAddresses\x12\x18\n" +
-	"\adry_run\x18\x8f\x02 \x01(\bR\x06dryRun\"(\n" +
+	"\adry_run\x18\x8f\x02 \x01(\bR\x06dryRun\"=\n" +
 	"\x16PreviewFailoverRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xe9\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x13\n" +
+	"\x04zone\x18\xb8\x03 \x01(\tR\x04zone\"\xbb\x03\n" +
 	"\x17PreviewFailoverResponse\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1b\n" +
 	"\thost_name\x18\x02 \x01(\tR\bhostName\x12\x16\n" +
@@ -3991,7 +4026,10 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\rmissing_proof\x18\x06 \x01(\x0e2\x15.tarn.v1.MissingProofR\fmissingProof\x12.\n" +
 	"\x06shares\x18\a \x03(\v2\x16.tarn.v1.ShareFailoverR\x06shares\x12\x1e\n" +
 	"\n" +
-	"lost_pools\x18\x8e\x02 \x03(\tR\tlostPools\"\xf0\x03\n" +
+	"lost_pools\x18\x8e\x02 \x03(\tR\tlostPools\x12\x13\n" +
+	"\x04zone\x18\xb8\x03 \x01(\tR\x04zone\x12;\n" +
+	"\vunheard_for\x18\xb9\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"unheardFor\"\xf0\x03\n" +
 	"\rShareFailover\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +
@@ -4283,7 +4321,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vsaid_off_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tsaidOffAt\x12(\n" +
 	"\x10said_before_boot\x18\x06 \x01(\bR\x0esaidBeforeBoot\"#\n" +
 	"\x0fTakeOverRequest\x12\x10\n" +
-	"\x03off\x18\x01 \x03(\tR\x03off*\x91\x03\n" +
+	"\x03off\x18\x01 \x03(\tR\x03off*\xd7\x03\n" +
 	"\x10FailoverObstacle\x12!\n" +
 	"\x1dFAILOVER_OBSTACLE_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cFAILOVER_OBSTACLE_NO_REPLICA\x10\x01\x12\x1f\n" +
@@ -4296,7 +4334,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1eFAILOVER_OBSTACLE_DATA_DAMAGED\x10\b\x12&\n" +
 	"\"FAILOVER_OBSTACLE_SNAPSHOT_MISSING\x10\t\x12\x1f\n" +
 	"\x1bFAILOVER_OBSTACLE_POOL_LOST\x10\n" +
-	"2\xe3\x05\n" +
+	"\x12\x1f\n" +
+	"\x1bFAILOVER_OBSTACLE_SAME_ZONE\x10\v\x12#\n" +
+	"\x1fFAILOVER_OBSTACLE_OWNER_REPORTS\x10\f2\xc4\b\n" +
 	"\vHostService\x12-\n" +
 	"\aGetHost\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Host\x12B\n" +
 	"\tListHosts\x12\x19.tarn.v1.ListHostsRequest\x1a\x1a.tarn.v1.ListHostsResponse\x120\n" +
@@ -4305,12 +4345,17 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vDisableHost\x12\x1b.tarn.v1.DisableHostRequest\x1a\r.tarn.v1.Host\x127\n" +
 	"\tDrainHost\x12\x1b.tarn.v1.DisableHostRequest\x1a\r.tarn.v1.Host\x12T\n" +
 	"\x0fPreviewFailover\x12\x1f.tarn.v1.PreviewFailoverRequest\x1a .tarn.v1.PreviewFailoverResponse\x12K\n" +
-	"\fFailOverHost\x12\x1c.tarn.v1.FailOverHostRequest\x1a\x1d.tarn.v1.FailOverHostResponse\x129\n" +
+	"\fFailOverHost\x12\x1c.tarn.v1.FailOverHostRequest\x1a\x1d.tarn.v1.FailOverHostResponse\x12K\n" +
+	"\fFailOverZone\x12\x1c.tarn.v1.FailOverHostRequest\x1a\x1d.tarn.v1.FailOverHostResponse\x12C\n" +
+	"\bEvacuate\x12\x1a.tarn.v1.MoveSharesRequest\x1a\x1b.tarn.v1.MoveSharesResponse\x12C\n" +
+	"\bFailBack\x12\x1a.tarn.v1.MoveSharesRequest\x1a\x1b.tarn.v1.MoveSharesResponse\x12D\n" +
+	"\tRebalance\x12\x1a.tarn.v1.MoveSharesRequest\x1a\x1b.tarn.v1.MoveSharesResponse\x129\n" +
 	"\vReplaceHost\x12\x1b.tarn.v1.ReplaceHostRequest\x1a\r.tarn.v1.Host\x121\n" +
 	"\n" +
 	"RemoveHost\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty\x12B\n" +
 	"\tListPools\x12\x19.tarn.v1.ListPoolsRequest\x1a\x1a.tarn.v1.ListPoolsResponse\x12f\n" +
-	"\x15ListAvailabilityZones\x12%.tarn.v1.ListAvailabilityZonesRequest\x1a&.tarn.v1.ListAvailabilityZonesResponse2\xf2\v\n" +
+	"\x15ListAvailabilityZones\x12%.tarn.v1.ListAvailabilityZonesRequest\x1a&.tarn.v1.ListAvailabilityZonesResponse\x12B\n" +
+	"\tListZones\x12\x19.tarn.v1.ListZonesRequest\x1a\x1a.tarn.v1.ListZonesResponse2\xf2\v\n" +
 	"\x0fOperatorService\x12>\n" +
 	"\tGetStatus\x12\x19.tarn.v1.GetStatusRequest\x1a\x16.tarn.v1.ClusterStatus\x12T\n" +
 	"\x0fListRaftServers\x12\x1f.tarn.v1.ListRaftServersRequest\x1a .tarn.v1.ListRaftServersResponse\x12P\n" +
@@ -4432,8 +4477,12 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*GossipRoster)(nil),                  // 73: tarn.v1.GossipRoster
 	(*GossipState)(nil),                   // 74: tarn.v1.GossipState
 	(*GetRequest)(nil),                    // 75: tarn.v1.GetRequest
-	(*Empty)(nil),                         // 76: tarn.v1.Empty
-	(*GossipKeys)(nil),                    // 77: tarn.v1.GossipKeys
+	(*MoveSharesRequest)(nil),             // 76: tarn.v1.MoveSharesRequest
+	(*ListZonesRequest)(nil),              // 77: tarn.v1.ListZonesRequest
+	(*MoveSharesResponse)(nil),            // 78: tarn.v1.MoveSharesResponse
+	(*Empty)(nil),                         // 79: tarn.v1.Empty
+	(*ListZonesResponse)(nil),             // 80: tarn.v1.ListZonesResponse
+	(*GossipKeys)(nil),                    // 81: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
 	56, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
@@ -4444,129 +4493,140 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	59, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
 	60, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
 	6,  // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
-	0,  // 8: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
-	59, // 9: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	61, // 10: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	62, // 11: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
-	59, // 12: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
-	8,  // 13: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
-	5,  // 14: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
-	8,  // 15: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
-	55, // 16: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
-	56, // 17: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
-	13, // 18: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	63, // 19: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	57, // 20: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	64, // 21: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	56, // 22: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	65, // 23: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	56, // 24: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
-	18, // 25: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	59, // 26: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	66, // 27: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
-	67, // 28: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
-	59, // 29: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	52, // 30: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	59, // 31: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	18, // 32: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	59, // 33: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	68, // 34: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	56, // 35: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	69, // 36: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	70, // 37: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	59, // 38: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	59, // 39: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	56, // 40: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	33, // 41: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	68, // 42: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	68, // 43: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	71, // 44: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	56, // 45: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	71, // 46: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	18, // 47: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	18, // 48: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	18, // 49: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	72, // 50: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	73, // 51: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	74, // 52: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	72, // 53: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	68, // 54: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	18, // 55: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	53, // 56: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	68, // 57: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	75, // 58: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,  // 59: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	75, // 60: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,  // 61: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,  // 62: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,  // 63: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,  // 64: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	10, // 65: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	75, // 66: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11, // 67: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	14, // 68: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	16, // 69: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	19, // 70: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	21, // 71: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	22, // 72: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	23, // 73: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	31, // 74: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	75, // 75: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	25, // 76: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	27, // 77: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	29, // 78: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	38, // 79: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	30, // 80: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	34, // 81: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	37, // 82: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	40, // 83: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	41, // 84: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	43, // 85: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	44, // 86: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	45, // 87: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	51, // 88: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	54, // 89: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	47, // 90: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	48, // 91: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	58, // 92: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,  // 93: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	58, // 94: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	58, // 95: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	58, // 96: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,  // 97: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,  // 98: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	58, // 99: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	76, // 100: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	12, // 101: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	15, // 102: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	17, // 103: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	20, // 104: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	20, // 105: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	20, // 106: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	24, // 107: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	32, // 108: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	76, // 109: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	26, // 110: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	28, // 111: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	36, // 112: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	39, // 113: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	36, // 114: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	35, // 115: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	71, // 116: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	71, // 117: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	42, // 118: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	77, // 119: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	77, // 120: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	46, // 121: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	52, // 122: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	52, // 123: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	50, // 124: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	49, // 125: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	92, // [92:126] is the sub-list for method output_type
-	58, // [58:92] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	59, // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
+	0,  // 9: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
+	59, // 10: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	61, // 11: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	62, // 12: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
+	59, // 13: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
+	8,  // 14: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
+	5,  // 15: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
+	8,  // 16: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
+	55, // 17: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
+	56, // 18: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	13, // 19: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
+	63, // 20: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	57, // 21: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	64, // 22: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	56, // 23: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	65, // 24: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	56, // 25: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	18, // 26: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
+	59, // 27: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	66, // 28: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	67, // 29: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	59, // 30: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	52, // 31: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	59, // 32: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	18, // 33: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	59, // 34: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	68, // 35: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	56, // 36: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	69, // 37: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	70, // 38: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	59, // 39: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	59, // 40: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	56, // 41: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	33, // 42: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	68, // 43: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	68, // 44: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	71, // 45: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	56, // 46: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	71, // 47: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	18, // 48: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	18, // 49: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	18, // 50: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	72, // 51: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	73, // 52: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	74, // 53: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	72, // 54: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	68, // 55: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	18, // 56: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	53, // 57: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	68, // 58: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	75, // 59: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,  // 60: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	75, // 61: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,  // 62: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,  // 63: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,  // 64: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,  // 65: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,  // 66: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	76, // 67: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	76, // 68: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	76, // 69: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10, // 70: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	75, // 71: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11, // 72: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	14, // 73: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	77, // 74: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	16, // 75: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	19, // 76: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	21, // 77: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	22, // 78: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	23, // 79: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	31, // 80: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	75, // 81: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	25, // 82: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	27, // 83: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	29, // 84: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	38, // 85: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	30, // 86: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	34, // 87: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	37, // 88: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	40, // 89: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	41, // 90: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	43, // 91: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	44, // 92: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	45, // 93: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	51, // 94: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	54, // 95: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	47, // 96: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	48, // 97: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	58, // 98: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,  // 99: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	58, // 100: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	58, // 101: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	58, // 102: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,  // 103: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,  // 104: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,  // 105: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	78, // 106: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	78, // 107: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	78, // 108: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	58, // 109: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	79, // 110: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	12, // 111: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	15, // 112: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	80, // 113: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	17, // 114: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	20, // 115: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	20, // 116: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	20, // 117: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	24, // 118: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	32, // 119: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	79, // 120: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	26, // 121: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	28, // 122: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	36, // 123: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	39, // 124: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	36, // 125: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	35, // 126: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	71, // 127: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	71, // 128: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	42, // 129: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	81, // 130: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	81, // 131: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	46, // 132: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	52, // 133: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	52, // 134: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	50, // 135: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	49, // 136: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	98, // [98:137] is the sub-list for method output_type
+	59, // [59:98] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }
@@ -4579,6 +4639,7 @@ func file_tarn_v1_operator_proto_init() {
 	file_tarn_v1_problems_proto_init()
 	file_tarn_v1_shares_proto_init()
 	file_tarn_v1_types_proto_init()
+	file_tarn_v1_zones_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -36,6 +36,8 @@ const (
 	ResourceKind_RESOURCE_KIND_USER    ResourceKind = 7
 	// A receiver of notifications.
 	ResourceKind_RESOURCE_KIND_RECEIVER ResourceKind = 8
+	// An availability zone. Its id is its name.
+	ResourceKind_RESOURCE_KIND_ZONE ResourceKind = 9
 )
 
 // Enum value maps for ResourceKind.
@@ -50,6 +52,7 @@ var (
 		6: "RESOURCE_KIND_REPLICA",
 		7: "RESOURCE_KIND_USER",
 		8: "RESOURCE_KIND_RECEIVER",
+		9: "RESOURCE_KIND_ZONE",
 	}
 	ResourceKind_value = map[string]int32{
 		"RESOURCE_KIND_UNSPECIFIED": 0,
@@ -61,6 +64,7 @@ var (
 		"RESOURCE_KIND_REPLICA":     6,
 		"RESOURCE_KIND_USER":        7,
 		"RESOURCE_KIND_RECEIVER":    8,
+		"RESOURCE_KIND_ZONE":        9,
 	}
 )
 
@@ -191,6 +195,10 @@ const (
 	ProblemKind_PROBLEM_KIND_UNPROTECTED ProblemKind = 40
 	// A pool or a quota is short of space because of snapshots that may not be removed.
 	ProblemKind_PROBLEM_KIND_SPACE_SHORT ProblemKind = 41
+	// All hosts of a zone are down. It stands for the problems that follow from that.
+	ProblemKind_PROBLEM_KIND_ZONE_DOWN ProblemKind = 42
+	// tarn had to put two replicas of a share into one zone.
+	ProblemKind_PROBLEM_KIND_SHARED_ZONE ProblemKind = 43
 )
 
 // Enum value maps for ProblemKind.
@@ -238,6 +246,8 @@ var (
 		39: "PROBLEM_KIND_HOME_SILENT",
 		40: "PROBLEM_KIND_UNPROTECTED",
 		41: "PROBLEM_KIND_SPACE_SHORT",
+		42: "PROBLEM_KIND_ZONE_DOWN",
+		43: "PROBLEM_KIND_SHARED_ZONE",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":        0,
@@ -282,6 +292,8 @@ var (
 		"PROBLEM_KIND_HOME_SILENT":        39,
 		"PROBLEM_KIND_UNPROTECTED":        40,
 		"PROBLEM_KIND_SPACE_SHORT":        41,
+		"PROBLEM_KIND_ZONE_DOWN":          42,
+		"PROBLEM_KIND_SHARED_ZONE":        43,
 	}
 )
 
@@ -576,7 +588,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"project_id\x18\x04 \x01(\tR\tprojectId*\xf8\x01\n" +
+	"project_id\x18\x04 \x01(\tR\tprojectId*\x90\x02\n" +
 	"\fResourceKind\x12\x1d\n" +
 	"\x19RESOURCE_KIND_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15RESOURCE_KIND_CLUSTER\x10\x01\x12\x16\n" +
@@ -586,12 +598,12 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x13RESOURCE_KIND_SHARE\x10\x05\x12\x19\n" +
 	"\x15RESOURCE_KIND_REPLICA\x10\x06\x12\x16\n" +
 	"\x12RESOURCE_KIND_USER\x10\a\x12\x1a\n" +
-	"\x16RESOURCE_KIND_RECEIVER\x10\b*Q\n" +
+	"\x16RESOURCE_KIND_RECEIVER\x10\b\x12\x16\n" +
+	"\x12RESOURCE_KIND_ZONE\x10\t*Q\n" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xc8\n" +
-	"\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\x82\v\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -635,7 +647,9 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x17PROBLEM_KIND_ORDER_HELD\x10&\x12\x1c\n" +
 	"\x18PROBLEM_KIND_HOME_SILENT\x10'\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNPROTECTED\x10(\x12\x1c\n" +
-	"\x18PROBLEM_KIND_SPACE_SHORT\x10)B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x18PROBLEM_KIND_SPACE_SHORT\x10)\x12\x1a\n" +
+	"\x16PROBLEM_KIND_ZONE_DOWN\x10*\x12\x1c\n" +
+	"\x18PROBLEM_KIND_SHARED_ZONE\x10+B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

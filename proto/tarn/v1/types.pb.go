@@ -2974,6 +2974,8 @@ type HistoryExtent struct {
 	KeptStates int32 `protobuf:"varint,4,opt,name=kept_states,json=keptStates,proto3" json:"kept_states,omitempty"`
 	// The states that only a former policy keeps.
 	WaitingStates int32 `protobuf:"varint,350,opt,name=waiting_states,json=waitingStates,proto3" json:"waiting_states,omitempty"`
+	// Only in reports, if the assignment has list_states.
+	List          *StateList `protobuf:"bytes,440,opt,name=list,proto3" json:"list,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3043,6 +3045,68 @@ func (x *HistoryExtent) GetWaitingStates() int32 {
 	return 0
 }
 
+func (x *HistoryExtent) GetList() *StateList {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+// StateList says which history would be lost with a replica.
+type StateList struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The GUIDs of tarn's snapshots that the replica's policy keeps, oldest first.
+	KeptGuids []uint64 `protobuf:"fixed64,1,rep,packed,name=kept_guids,json=keptGuids,proto3" json:"kept_guids,omitempty"`
+	// The dataset existed before the replica, and may have other snapshots.
+	Adopted       bool `protobuf:"varint,2,opt,name=adopted,proto3" json:"adopted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StateList) Reset() {
+	*x = StateList{}
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StateList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StateList) ProtoMessage() {}
+
+func (x *StateList) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StateList.ProtoReflect.Descriptor instead.
+func (*StateList) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *StateList) GetKeptGuids() []uint64 {
+	if x != nil {
+		return x.KeptGuids
+	}
+	return nil
+}
+
+func (x *StateList) GetAdopted() bool {
+	if x != nil {
+		return x.Adopted
+	}
+	return false
+}
+
 // HistoryState is a share's files at one moment: a snapshot on one or more replicas.
 type HistoryState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3067,7 +3131,7 @@ type HistoryState struct {
 
 func (x *HistoryState) Reset() {
 	*x = HistoryState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +3143,7 @@ func (x *HistoryState) String() string {
 func (*HistoryState) ProtoMessage() {}
 
 func (x *HistoryState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3092,7 +3156,7 @@ func (x *HistoryState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryState.ProtoReflect.Descriptor instead.
 func (*HistoryState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HistoryState) GetGuid() uint64 {
@@ -3175,7 +3239,7 @@ type Serving struct {
 
 func (x *Serving) Reset() {
 	*x = Serving{}
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3251,7 @@ func (x *Serving) String() string {
 func (*Serving) ProtoMessage() {}
 
 func (x *Serving) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3264,7 @@ func (x *Serving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Serving.ProtoReflect.Descriptor instead.
 func (*Serving) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Serving) GetState() ServingState {
@@ -3314,7 +3378,7 @@ type Fencing struct {
 
 func (x *Fencing) Reset() {
 	*x = Fencing{}
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3390,7 @@ func (x *Fencing) String() string {
 func (*Fencing) ProtoMessage() {}
 
 func (x *Fencing) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3403,7 @@ func (x *Fencing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fencing.ProtoReflect.Descriptor instead.
 func (*Fencing) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Fencing) GetEpoch() uint64 {
@@ -3588,7 +3652,7 @@ type UnknownReplica struct {
 
 func (x *UnknownReplica) Reset() {
 	*x = UnknownReplica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3600,7 +3664,7 @@ func (x *UnknownReplica) String() string {
 func (*UnknownReplica) ProtoMessage() {}
 
 func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3613,7 +3677,7 @@ func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplica.ProtoReflect.Descriptor instead.
 func (*UnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UnknownReplica) GetReplicaId() string {
@@ -3714,7 +3778,7 @@ type SecondConsent struct {
 
 func (x *SecondConsent) Reset() {
 	*x = SecondConsent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +3790,7 @@ func (x *SecondConsent) String() string {
 func (*SecondConsent) ProtoMessage() {}
 
 func (x *SecondConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +3803,7 @@ func (x *SecondConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecondConsent.ProtoReflect.Descriptor instead.
 func (*SecondConsent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SecondConsent) GetAskedBy() string {
@@ -3790,7 +3854,7 @@ type Preparation struct {
 
 func (x *Preparation) Reset() {
 	*x = Preparation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3802,7 +3866,7 @@ func (x *Preparation) String() string {
 func (*Preparation) ProtoMessage() {}
 
 func (x *Preparation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3815,7 +3879,7 @@ func (x *Preparation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preparation.ProtoReflect.Descriptor instead.
 func (*Preparation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Preparation) GetTargetReplicaId() string {
@@ -3906,7 +3970,7 @@ type WriteRight struct {
 
 func (x *WriteRight) Reset() {
 	*x = WriteRight{}
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +3982,7 @@ func (x *WriteRight) String() string {
 func (*WriteRight) ProtoMessage() {}
 
 func (x *WriteRight) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +3995,7 @@ func (x *WriteRight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRight.ProtoReflect.Descriptor instead.
 func (*WriteRight) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WriteRight) GetReplicaId() string {
@@ -4022,7 +4086,7 @@ type LineageEntry struct {
 
 func (x *LineageEntry) Reset() {
 	*x = LineageEntry{}
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4034,7 +4098,7 @@ func (x *LineageEntry) String() string {
 func (*LineageEntry) ProtoMessage() {}
 
 func (x *LineageEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4047,7 +4111,7 @@ func (x *LineageEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineageEntry.ProtoReflect.Descriptor instead.
 func (*LineageEntry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LineageEntry) GetEpoch() uint64 {
@@ -4109,7 +4173,7 @@ type Consent struct {
 
 func (x *Consent) Reset() {
 	*x = Consent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4185,7 @@ func (x *Consent) String() string {
 func (*Consent) ProtoMessage() {}
 
 func (x *Consent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4198,7 @@ func (x *Consent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consent.ProtoReflect.Descriptor instead.
 func (*Consent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Consent) GetMaxLoss() *durationpb.Duration {
@@ -4190,7 +4254,7 @@ type LossReport struct {
 
 func (x *LossReport) Reset() {
 	*x = LossReport{}
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4202,7 +4266,7 @@ func (x *LossReport) String() string {
 func (*LossReport) ProtoMessage() {}
 
 func (x *LossReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4215,7 +4279,7 @@ func (x *LossReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossReport.ProtoReflect.Descriptor instead.
 func (*LossReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LossReport) GetEpochFrom() uint64 {
@@ -4306,7 +4370,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4318,7 +4382,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4331,7 +4395,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Loss) GetAt() *timestamppb.Timestamp {
@@ -4382,7 +4446,7 @@ type LostSnapshot struct {
 
 func (x *LostSnapshot) Reset() {
 	*x = LostSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4394,7 +4458,7 @@ func (x *LostSnapshot) String() string {
 func (*LostSnapshot) ProtoMessage() {}
 
 func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4407,7 +4471,7 @@ func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostSnapshot.ProtoReflect.Descriptor instead.
 func (*LostSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LostSnapshot) GetSnapshotId() string {
@@ -4509,14 +4573,24 @@ type Replica struct {
 	FormerKeeps []*FormerKeep `protobuf:"bytes,350,rep,name=former_keeps,json=formerKeeps,proto3" json:"former_keeps,omitempty"`
 	// The dataset was adopted without a plan that showed its policy. The snapshots that it had then stay
 	// until the policy is changed.
-	KeepsEarlier  bool `protobuf:"varint,351,opt,name=keeps_earlier,json=keepsEarlier,proto3" json:"keeps_earlier,omitempty"`
+	KeepsEarlier bool `protobuf:"varint,351,opt,name=keeps_earlier,json=keepsEarlier,proto3" json:"keeps_earlier,omitempty"`
+	// Set for a spare: the id of the lost replica that it was made for. A spare counts for no quota.
+	SpareFor string `protobuf:"bytes,440,opt,name=spare_for,json=spareFor,proto3" json:"spare_for,omitempty"`
+	// The id of the copy that is deleted when this one is in sync. Until then this one counts for no quota.
+	MovesFrom string `protobuf:"bytes,441,opt,name=moves_from,json=movesFrom,proto3" json:"moves_from,omitempty"`
+	// Set if tarn has put the replica into a zone that had one already: the number of zones that the share is to be in.
+	WantedZones int32 `protobuf:"varint,442,opt,name=wanted_zones,json=wantedZones,proto3" json:"wanted_zones,omitempty"`
+	// Set if a failover or an evacuation has taken the share away from this replica: its last epoch as the owner.
+	DisplacedInEpoch uint64 `protobuf:"varint,443,opt,name=displaced_in_epoch,json=displacedInEpoch,proto3" json:"displaced_in_epoch,omitempty"`
+	// Output only, in GetReplica, for operators: why a spare stays, or why a move is not complete.
+	PlacementWait string `protobuf:"bytes,444,opt,name=placement_wait,json=placementWait,proto3" json:"placement_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4528,7 +4602,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4541,7 +4615,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Replica) GetId() string {
@@ -4824,6 +4898,41 @@ func (x *Replica) GetKeepsEarlier() bool {
 	return false
 }
 
+func (x *Replica) GetSpareFor() string {
+	if x != nil {
+		return x.SpareFor
+	}
+	return ""
+}
+
+func (x *Replica) GetMovesFrom() string {
+	if x != nil {
+		return x.MovesFrom
+	}
+	return ""
+}
+
+func (x *Replica) GetWantedZones() int32 {
+	if x != nil {
+		return x.WantedZones
+	}
+	return 0
+}
+
+func (x *Replica) GetDisplacedInEpoch() uint64 {
+	if x != nil {
+		return x.DisplacedInEpoch
+	}
+	return 0
+}
+
+func (x *Replica) GetPlacementWait() string {
+	if x != nil {
+		return x.PlacementWait
+	}
+	return ""
+}
+
 // FormerKeep is a retention policy that has been replaced.
 type FormerKeep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4841,7 +4950,7 @@ type FormerKeep struct {
 
 func (x *FormerKeep) Reset() {
 	*x = FormerKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4853,7 +4962,7 @@ func (x *FormerKeep) String() string {
 func (*FormerKeep) ProtoMessage() {}
 
 func (x *FormerKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4866,7 +4975,7 @@ func (x *FormerKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerKeep.ProtoReflect.Descriptor instead.
 func (*FormerKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FormerKeep) GetKeep() string {
@@ -4912,7 +5021,7 @@ type ManualReset struct {
 
 func (x *ManualReset) Reset() {
 	*x = ManualReset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4924,7 +5033,7 @@ func (x *ManualReset) String() string {
 func (*ManualReset) ProtoMessage() {}
 
 func (x *ManualReset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4937,7 +5046,7 @@ func (x *ManualReset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualReset.ProtoReflect.Descriptor instead.
 func (*ManualReset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ManualReset) GetStatus() Status {
@@ -5008,7 +5117,7 @@ type ReplicaObservation struct {
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5020,7 +5129,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5033,7 +5142,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -5209,7 +5318,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5221,7 +5330,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5234,7 +5343,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -5309,7 +5418,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5321,7 +5430,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5334,7 +5443,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -5389,7 +5498,7 @@ type KeepPolicy struct {
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5401,7 +5510,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5523,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -5460,7 +5569,7 @@ type KeepRule struct {
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5472,7 +5581,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5485,7 +5594,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -5520,7 +5629,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5532,7 +5641,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5545,7 +5654,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -5577,7 +5686,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5589,7 +5698,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5602,7 +5711,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -5665,7 +5774,7 @@ type RetentionPreview struct {
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5677,7 +5786,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5690,7 +5799,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -5788,7 +5897,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5800,7 +5909,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +5922,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -5950,7 +6059,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5962,7 +6071,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5975,7 +6084,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -6086,7 +6195,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6098,7 +6207,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6111,7 +6220,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -6165,7 +6274,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6177,7 +6286,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6190,7 +6299,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -6286,7 +6395,7 @@ type ManageFinding struct {
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6298,7 +6407,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,7 +6420,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -6528,7 +6637,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6540,7 +6649,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6553,7 +6662,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -6614,7 +6723,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6626,7 +6735,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6639,7 +6748,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -6766,7 +6875,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +6887,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +6900,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Snapshot) GetId() string {
@@ -6977,7 +7086,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6989,7 +7098,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7002,7 +7111,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -7106,7 +7215,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7118,7 +7227,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7131,7 +7240,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AccessRule) GetId() string {
@@ -7245,7 +7354,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7257,7 +7366,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7270,7 +7379,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -7304,7 +7413,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7316,7 +7425,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7329,7 +7438,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -7360,7 +7469,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7481,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7494,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -7469,14 +7578,19 @@ type Host struct {
 	// Output only: those of drain_blockers that do not end without an operator.
 	DrainObstacles []string `protobuf:"bytes,311,rep,name=drain_obstacles,json=drainObstacles,proto3" json:"drain_obstacles,omitempty"`
 	// The host only keeps copies, and only dials out. It has no address. Its certificate decides this.
-	Offsite       bool `protobuf:"varint,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	Offsite bool `protobuf:"varint,340,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// Evacuate was called, and neither FailBack nor EnableHost since. The host gets no new replicas, and its
+	// copies get no spares.
+	Evacuated bool `protobuf:"varint,440,opt,name=evacuated,proto3" json:"evacuated,omitempty"`
+	// Output only, in a dry run of DrainHost or ReplaceHost: where each replica would go.
+	DrainMoves    []*PlannedMove `protobuf:"bytes,441,rep,name=drain_moves,json=drainMoves,proto3" json:"drain_moves,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7488,7 +7602,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7501,7 +7615,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Host) GetId() string {
@@ -7728,6 +7842,20 @@ func (x *Host) GetOffsite() bool {
 	return false
 }
 
+func (x *Host) GetEvacuated() bool {
+	if x != nil {
+		return x.Evacuated
+	}
+	return false
+}
+
+func (x *Host) GetDrainMoves() []*PlannedMove {
+	if x != nil {
+		return x.DrainMoves
+	}
+	return nil
+}
+
 // DrainTarget is the host to which a drain moves all replicas. A replica that it has already takes
 // the place of the drained one. Only a writable share, which needs three hosts, gets a replica elsewhere.
 type DrainTarget struct {
@@ -7744,7 +7872,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7756,7 +7884,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7769,7 +7897,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -7808,7 +7936,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7820,7 +7948,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7833,7 +7961,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -7900,7 +8028,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7912,7 +8040,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7925,7 +8053,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Pool) GetName() string {
@@ -8058,7 +8186,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8070,7 +8198,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8083,7 +8211,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -8127,7 +8255,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8267,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8152,7 +8280,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -8207,7 +8335,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8347,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8360,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -8274,7 +8402,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8286,7 +8414,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8299,7 +8427,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UserMessage) GetId() string {
@@ -8397,7 +8525,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8409,7 +8537,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8422,7 +8550,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -8451,7 +8579,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8463,7 +8591,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8476,7 +8604,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -8509,7 +8637,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8521,7 +8649,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8534,7 +8662,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -8559,7 +8687,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8699,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8712,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -8642,7 +8770,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8654,7 +8782,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8667,7 +8795,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -8697,7 +8825,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8709,7 +8837,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8722,7 +8850,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -8759,7 +8887,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8771,7 +8899,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8784,7 +8912,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -8853,7 +8981,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8865,7 +8993,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8878,7 +9006,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -9023,7 +9151,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9035,7 +9163,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9048,7 +9176,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -9102,7 +9230,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9114,7 +9242,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9127,7 +9255,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *User) GetId() string {
@@ -9230,7 +9358,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9242,7 +9370,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9255,7 +9383,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Lock) GetId() string {
@@ -9341,7 +9469,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9353,7 +9481,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9366,7 +9494,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -9405,7 +9533,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9417,7 +9545,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9430,7 +9558,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -9500,7 +9628,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9512,7 +9640,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9525,7 +9653,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -9643,7 +9771,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +9783,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +9796,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -9695,7 +9823,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9707,7 +9835,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9720,7 +9848,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *NextStep) GetText() string {
@@ -9748,7 +9876,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9760,7 +9888,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9773,7 +9901,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -9819,7 +9947,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9831,7 +9959,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9844,7 +9972,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -9898,7 +10026,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9910,7 +10038,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9923,7 +10051,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -10023,7 +10151,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10035,7 +10163,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10048,7 +10176,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -10101,7 +10229,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10113,7 +10241,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10126,7 +10254,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -10204,7 +10332,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10216,7 +10344,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10229,7 +10357,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -10258,7 +10386,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10270,7 +10398,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10283,7 +10411,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -10323,7 +10451,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10335,7 +10463,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10348,7 +10476,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -10440,7 +10568,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10452,7 +10580,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10465,7 +10593,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -10534,7 +10662,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10546,7 +10674,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10559,7 +10687,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -10601,7 +10729,7 @@ var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x03\n" +
+	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x13tarn/v1/zones.proto\"\xca\x03\n" +
 	"\tShareType\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -10733,14 +10861,19 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\x127\n" +
 	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\x12 \n" +
 	"\vkey_missing\x18\x90\x03 \x01(\bR\n" +
-	"keyMissing\"\xb8\x01\n" +
+	"keyMissing\"\xe1\x01\n" +
 	"\rHistoryExtent\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06states\x18\x02 \x01(\x05R\x06states\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x1f\n" +
 	"\vkept_states\x18\x04 \x01(\x05R\n" +
 	"keptStates\x12&\n" +
-	"\x0ewaiting_states\x18\xde\x02 \x01(\x05R\rwaitingStates\"\xbd\x02\n" +
+	"\x0ewaiting_states\x18\xde\x02 \x01(\x05R\rwaitingStates\x12'\n" +
+	"\x04list\x18\xb8\x03 \x01(\v2\x12.tarn.v1.StateListR\x04list\"D\n" +
+	"\tStateList\x12\x1d\n" +
+	"\n" +
+	"kept_guids\x18\x01 \x03(\x06R\tkeptGuids\x12\x18\n" +
+	"\aadopted\x18\x02 \x01(\bR\aadopted\"\xbd\x02\n" +
 	"\fHistoryState\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
@@ -10884,7 +11017,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\x90\x0e\n" +
+	"replicated\"\xc9\x0f\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -10932,7 +11065,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0ewanted_dataset\x18\xcb\x02 \x01(\tR\rwantedDataset\x12+\n" +
 	"\aoffsite\x18\xd4\x02 \x01(\v2\x10.tarn.v1.OffsiteR\aoffsite\x127\n" +
 	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\x12$\n" +
-	"\rkeeps_earlier\x18\xdf\x02 \x01(\bR\fkeepsEarlier\x1a;\n" +
+	"\rkeeps_earlier\x18\xdf\x02 \x01(\bR\fkeepsEarlier\x12\x1c\n" +
+	"\tspare_for\x18\xb8\x03 \x01(\tR\bspareFor\x12\x1e\n" +
+	"\n" +
+	"moves_from\x18\xb9\x03 \x01(\tR\tmovesFrom\x12\"\n" +
+	"\fwanted_zones\x18\xba\x03 \x01(\x05R\vwantedZones\x12-\n" +
+	"\x12displaced_in_epoch\x18\xbb\x03 \x01(\x04R\x10displacedInEpoch\x12&\n" +
+	"\x0eplacement_wait\x18\xbc\x03 \x01(\tR\rplacementWait\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
@@ -11218,7 +11357,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xd0\v\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xa7\f\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -11257,7 +11396,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x14drain_ends_addresses\x18\x8e\x02 \x01(\bR\x12drainEndsAddresses\x128\n" +
 	"\fdrain_target\x18\xb6\x02 \x01(\v2\x14.tarn.v1.DrainTargetR\vdrainTarget\x12(\n" +
 	"\x0fdrain_obstacles\x18\xb7\x02 \x03(\tR\x0edrainObstacles\x12\x19\n" +
-	"\aoffsite\x18\xd4\x02 \x01(\bR\aoffsite\x1a?\n" +
+	"\aoffsite\x18\xd4\x02 \x01(\bR\aoffsite\x12\x1d\n" +
+	"\tevacuated\x18\xb8\x03 \x01(\bR\tevacuated\x126\n" +
+	"\vdrain_moves\x18\xb9\x03 \x03(\v2\x14.tarn.v1.PlannedMoveR\n" +
+	"drainMoves\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
@@ -11817,7 +11959,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -11856,304 +11998,308 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*ShareOrigin)(nil),           // 34: tarn.v1.ShareOrigin
 	(*ReplicaHistory)(nil),        // 35: tarn.v1.ReplicaHistory
 	(*HistoryExtent)(nil),         // 36: tarn.v1.HistoryExtent
-	(*HistoryState)(nil),          // 37: tarn.v1.HistoryState
-	(*Serving)(nil),               // 38: tarn.v1.Serving
-	(*Fencing)(nil),               // 39: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 40: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 41: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 42: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 43: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 44: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 45: tarn.v1.Consent
-	(*LossReport)(nil),            // 46: tarn.v1.LossReport
-	(*Loss)(nil),                  // 47: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 48: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 49: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 50: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 51: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 52: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 53: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 54: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 55: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 56: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 57: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 58: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 59: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 60: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 61: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 62: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 63: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 64: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 65: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 66: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 67: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 68: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 69: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 70: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 71: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 72: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 73: tarn.v1.Host
-	(*DrainTarget)(nil),           // 74: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 75: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 76: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 77: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 78: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 79: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 80: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 81: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 82: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 83: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 84: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 85: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 86: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 87: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 88: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 89: tarn.v1.AuditLink
-	(*User)(nil),                  // 90: tarn.v1.User
-	(*Lock)(nil),                  // 91: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 92: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 93: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 94: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 95: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 96: tarn.v1.NextStep
-	(*Tree)(nil),                  // 97: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 98: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 99: tarn.v1.TreeSurvey
-	(*TreeDataset)(nil),           // 100: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 101: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 102: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 103: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 104: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 105: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 106: tarn.v1.RecordedDataset
-	nil,                           // 107: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 108: tarn.v1.Share.MetadataEntry
-	nil,                           // 109: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 110: tarn.v1.Replica.MetadataEntry
-	nil,                           // 111: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 112: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 113: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 114: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 115: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 116: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 117: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 118: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 119: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 120: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 121: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 122: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 123: google.protobuf.Duration
+	(*StateList)(nil),             // 37: tarn.v1.StateList
+	(*HistoryState)(nil),          // 38: tarn.v1.HistoryState
+	(*Serving)(nil),               // 39: tarn.v1.Serving
+	(*Fencing)(nil),               // 40: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 41: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 42: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 43: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 44: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 45: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 46: tarn.v1.Consent
+	(*LossReport)(nil),            // 47: tarn.v1.LossReport
+	(*Loss)(nil),                  // 48: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 49: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 50: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 51: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 52: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 53: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 54: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 55: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 56: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 57: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 58: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 59: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 60: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 61: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 62: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 63: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 64: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 65: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 66: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 67: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 68: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 69: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 70: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 71: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 72: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 73: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 74: tarn.v1.Host
+	(*DrainTarget)(nil),           // 75: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 76: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 77: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 78: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 79: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 80: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 81: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 82: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 83: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 84: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 85: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 86: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 87: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 88: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 89: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 90: tarn.v1.AuditLink
+	(*User)(nil),                  // 91: tarn.v1.User
+	(*Lock)(nil),                  // 92: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 93: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 94: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 95: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 96: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 97: tarn.v1.NextStep
+	(*Tree)(nil),                  // 98: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 99: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 100: tarn.v1.TreeSurvey
+	(*TreeDataset)(nil),           // 101: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 102: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 103: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 104: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 105: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 106: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 107: tarn.v1.RecordedDataset
+	nil,                           // 108: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 109: tarn.v1.Share.MetadataEntry
+	nil,                           // 110: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 111: tarn.v1.Replica.MetadataEntry
+	nil,                           // 112: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 113: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 114: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 115: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 116: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 117: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 118: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 119: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 120: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 121: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 122: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 123: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 124: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 125: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	107, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	122, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	122, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	108, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	123, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	123, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	108, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	123, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	122, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	122, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	39,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	109, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	124, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	123, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	123, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	40,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	109, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	47,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	122, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	110, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	48,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	123, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	66,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	38,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	92,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	67,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	39,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	93,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
 	34,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
 	35,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	32,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	94,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	97,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	122, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	95,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	98,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	123, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	31,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	33,  // 25: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 26: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	122, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	123, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	36,  // 28: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	50,  // 29: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	122, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	122, // 31: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 32: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 33: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 34: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	122, // 35: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 36: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 37: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 38: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	45,  // 39: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	46,  // 40: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	122, // 41: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	44,  // 42: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	42,  // 43: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	41,  // 44: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	122, // 45: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	40,  // 46: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	43,  // 47: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	25,  // 48: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	103, // 49: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	122, // 50: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	61,  // 51: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	122, // 52: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	122, // 53: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	122, // 54: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	45,  // 55: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	41,  // 56: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 57: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	122, // 58: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 59: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 60: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 61: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	122, // 62: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	122, // 63: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	123, // 64: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	122, // 65: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	123, // 66: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	48,  // 67: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	122, // 68: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	122, // 69: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	46,  // 70: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	60,  // 71: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 72: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 73: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	122, // 74: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	122, // 75: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	122, // 76: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	110, // 77: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	66,  // 78: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	71,  // 79: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	122, // 80: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	54,  // 81: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	60,  // 82: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	52,  // 83: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	93,  // 84: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	122, // 85: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	51,  // 86: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	101, // 87: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	50,  // 88: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	122, // 89: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 90: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 91: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	122, // 92: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	122, // 93: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	123, // 94: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	53,  // 95: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 96: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	122, // 97: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	54,  // 98: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 99: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	36,  // 100: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	123, // 101: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	123, // 102: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 103: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	122, // 104: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	56,  // 105: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	122, // 106: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	123, // 107: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	123, // 108: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	122, // 109: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 110: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	122, // 111: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	57,  // 112: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	122, // 113: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	58,  // 114: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	122, // 115: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	122, // 116: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	61,  // 117: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 118: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	122, // 119: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	60,  // 120: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	63,  // 121: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	122, // 122: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	122, // 123: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	99,  // 124: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	122, // 125: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	122, // 126: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	122, // 127: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 128: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	111, // 129: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	122, // 130: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	122, // 131: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	122, // 132: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 133: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 134: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 135: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	122, // 136: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	122, // 137: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 138: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	112, // 139: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	122, // 140: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	122, // 141: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 142: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	113, // 143: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	122, // 144: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	76,  // 145: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 146: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 147: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 148: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	122, // 149: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	122, // 150: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	114, // 151: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	61,  // 152: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	122, // 153: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 154: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	122, // 155: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	72,  // 156: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	122, // 157: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	75,  // 158: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	74,  // 159: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	2,   // 160: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	115, // 161: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	122, // 162: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	116, // 163: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	122, // 164: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	122, // 165: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	123, // 166: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	123, // 167: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 168: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	123, // 169: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	46,  // 170: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	86,  // 171: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	117, // 172: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	122, // 173: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	122, // 174: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	122, // 175: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	122, // 176: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 177: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	122, // 178: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	122, // 179: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	122, // 180: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 181: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	95,  // 182: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 183: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	122, // 184: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 185: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	46,  // 186: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 187: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 188: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	122, // 189: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	98,  // 190: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	118, // 191: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	100, // 192: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	119, // 193: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	98,  // 194: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	123, // 195: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	122, // 196: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	102, // 197: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	122, // 198: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	97,  // 199: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	120, // 200: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 201: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	122, // 202: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	121, // 203: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	204, // [204:204] is the sub-list for method output_type
-	204, // [204:204] is the sub-list for method input_type
-	204, // [204:204] is the sub-list for extension type_name
-	204, // [204:204] is the sub-list for extension extendee
-	0,   // [0:204] is the sub-list for field type_name
+	51,  // 29: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	123, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	37,  // 31: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	123, // 32: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 33: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 34: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 35: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	123, // 36: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 37: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 38: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 39: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	46,  // 40: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	47,  // 41: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	123, // 42: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	45,  // 43: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	43,  // 44: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	42,  // 45: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	123, // 46: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	41,  // 47: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	44,  // 48: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	25,  // 49: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	104, // 50: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	123, // 51: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	62,  // 52: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	123, // 53: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	123, // 54: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	123, // 55: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	46,  // 56: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	42,  // 57: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 58: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	123, // 59: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 60: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 61: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	22,  // 62: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	123, // 63: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	123, // 64: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	124, // 65: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	123, // 66: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	124, // 67: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	49,  // 68: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	123, // 69: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	123, // 70: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	47,  // 71: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	61,  // 72: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 73: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 74: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	123, // 75: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	123, // 76: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	123, // 77: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	111, // 78: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	67,  // 79: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	72,  // 80: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	123, // 81: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	55,  // 82: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	61,  // 83: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	53,  // 84: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	94,  // 85: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	123, // 86: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	52,  // 87: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	102, // 88: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	51,  // 89: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	123, // 90: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 91: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 92: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	123, // 93: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	123, // 94: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	124, // 95: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	54,  // 96: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 97: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	123, // 98: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	55,  // 99: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 100: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	36,  // 101: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	124, // 102: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	124, // 103: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 104: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	123, // 105: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	57,  // 106: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	123, // 107: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	124, // 108: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	124, // 109: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	123, // 110: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 111: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	123, // 112: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	58,  // 113: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	123, // 114: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	59,  // 115: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	123, // 116: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	123, // 117: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	62,  // 118: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 119: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	123, // 120: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	61,  // 121: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	64,  // 122: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	123, // 123: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	123, // 124: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	100, // 125: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	123, // 126: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	123, // 127: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	123, // 128: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 129: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	112, // 130: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	123, // 131: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	123, // 132: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	123, // 133: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 134: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 135: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 136: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	123, // 137: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	123, // 138: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 139: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	113, // 140: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	123, // 141: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	123, // 142: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 143: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	114, // 144: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	123, // 145: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	77,  // 146: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 147: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 148: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 149: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	123, // 150: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	123, // 151: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	115, // 152: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	62,  // 153: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	123, // 154: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 155: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	123, // 156: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	73,  // 157: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	123, // 158: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	76,  // 159: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	75,  // 160: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	125, // 161: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	2,   // 162: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	116, // 163: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	123, // 164: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	117, // 165: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	123, // 166: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	123, // 167: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	124, // 168: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	124, // 169: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 170: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	124, // 171: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	47,  // 172: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	87,  // 173: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	118, // 174: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	123, // 175: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	123, // 176: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	123, // 177: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	123, // 178: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 179: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	123, // 180: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	123, // 181: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	123, // 182: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 183: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	96,  // 184: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 185: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	123, // 186: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 187: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	47,  // 188: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 189: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 190: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	123, // 191: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	99,  // 192: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	119, // 193: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	101, // 194: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	120, // 195: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	99,  // 196: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	124, // 197: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	123, // 198: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	103, // 199: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	123, // 200: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	98,  // 201: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	121, // 202: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 203: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	123, // 204: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	122, // 205: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	206, // [206:206] is the sub-list for method output_type
+	206, // [206:206] is the sub-list for method input_type
+	206, // [206:206] is the sub-list for extension type_name
+	206, // [206:206] is the sub-list for extension extendee
+	0,   // [0:206] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -12161,15 +12307,16 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
-	file_tarn_v1_types_proto_msgTypes[35].OneofWrappers = []any{}
-	file_tarn_v1_types_proto_msgTypes[37].OneofWrappers = []any{}
+	file_tarn_v1_zones_proto_init()
+	file_tarn_v1_types_proto_msgTypes[36].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   93,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

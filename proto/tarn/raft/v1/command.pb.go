@@ -193,6 +193,7 @@ type Command struct {
 	//	*Command_BeginRecovery
 	//	*Command_EndRecovery
 	//	*Command_EndHostShares
+	//	*Command_SetHostEvacuated
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -921,6 +922,15 @@ func (x *Command) GetEndHostShares() *EndHostShares {
 	return nil
 }
 
+func (x *Command) GetSetHostEvacuated() *SetHostEvacuated {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_SetHostEvacuated); ok {
+			return x.SetHostEvacuated
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1208,6 +1218,10 @@ type Command_EndHostShares struct {
 	EndHostShares *EndHostShares `protobuf:"bytes,350,opt,name=end_host_shares,json=endHostShares,proto3,oneof"`
 }
 
+type Command_SetHostEvacuated struct {
+	SetHostEvacuated *SetHostEvacuated `protobuf:"bytes,440,opt,name=set_host_evacuated,json=setHostEvacuated,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1347,6 +1361,8 @@ func (*Command_BeginRecovery) isCommand_Verb() {}
 func (*Command_EndRecovery) isCommand_Verb() {}
 
 func (*Command_EndHostShares) isCommand_Verb() {}
+
+func (*Command_SetHostEvacuated) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
@@ -4311,6 +4327,59 @@ func (x *SetHostAdminState) GetTarget() *v1.DrainTarget {
 	return nil
 }
 
+// From command version 11 on.
+type SetHostEvacuated struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Evacuated     bool                   `protobuf:"varint,2,opt,name=evacuated,proto3" json:"evacuated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetHostEvacuated) Reset() {
+	*x = SetHostEvacuated{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetHostEvacuated) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetHostEvacuated) ProtoMessage() {}
+
+func (x *SetHostEvacuated) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetHostEvacuated.ProtoReflect.Descriptor instead.
+func (*SetHostEvacuated) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *SetHostEvacuated) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetHostEvacuated) GetEvacuated() bool {
+	if x != nil {
+		return x.Evacuated
+	}
+	return false
+}
+
 type RemoveHost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4320,7 +4389,7 @@ type RemoveHost struct {
 
 func (x *RemoveHost) Reset() {
 	*x = RemoveHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4332,7 +4401,7 @@ func (x *RemoveHost) String() string {
 func (*RemoveHost) ProtoMessage() {}
 
 func (x *RemoveHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4345,7 +4414,7 @@ func (x *RemoveHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveHost.ProtoReflect.Descriptor instead.
 func (*RemoveHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RemoveHost) GetId() string {
@@ -4366,7 +4435,7 @@ type PurgeDivergentCopy struct {
 
 func (x *PurgeDivergentCopy) Reset() {
 	*x = PurgeDivergentCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4378,7 +4447,7 @@ func (x *PurgeDivergentCopy) String() string {
 func (*PurgeDivergentCopy) ProtoMessage() {}
 
 func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4391,7 +4460,7 @@ func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopy.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PurgeDivergentCopy) GetOrder() *v1.PurgeOrder {
@@ -4423,7 +4492,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4435,7 +4504,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4448,7 +4517,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *JoinToken) GetHash() string {
@@ -4532,7 +4601,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4544,7 +4613,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4557,7 +4626,7 @@ func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinToken.ProtoReflect.Descriptor instead.
 func (*RevokeJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RevokeJoinToken) GetHash() string {
@@ -4585,7 +4654,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4597,7 +4666,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4610,7 +4679,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UserRecord) GetUser() *v1.User {
@@ -4640,7 +4709,7 @@ type PutUser struct {
 
 func (x *PutUser) Reset() {
 	*x = PutUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4652,7 +4721,7 @@ func (x *PutUser) String() string {
 func (*PutUser) ProtoMessage() {}
 
 func (x *PutUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4665,7 +4734,7 @@ func (x *PutUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutUser.ProtoReflect.Descriptor instead.
 func (*PutUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PutUser) GetUser() *v1.User {
@@ -4701,7 +4770,7 @@ type RevokeUser struct {
 
 func (x *RevokeUser) Reset() {
 	*x = RevokeUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4782,7 @@ func (x *RevokeUser) String() string {
 func (*RevokeUser) ProtoMessage() {}
 
 func (x *RevokeUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4795,7 @@ func (x *RevokeUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUser.ProtoReflect.Descriptor instead.
 func (*RevokeUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RevokeUser) GetId() string {
@@ -4759,7 +4828,7 @@ type PutJoinToken struct {
 
 func (x *PutJoinToken) Reset() {
 	*x = PutJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4840,7 @@ func (x *PutJoinToken) String() string {
 func (*PutJoinToken) ProtoMessage() {}
 
 func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4853,7 @@ func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJoinToken.ProtoReflect.Descriptor instead.
 func (*PutJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PutJoinToken) GetToken() *JoinToken {
@@ -4805,7 +4874,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4817,7 +4886,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4830,7 +4899,7 @@ func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseJoinToken.ProtoReflect.Descriptor instead.
 func (*UseJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UseJoinToken) GetHash() string {
@@ -4872,7 +4941,7 @@ type Transitions struct {
 
 func (x *Transitions) Reset() {
 	*x = Transitions{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4884,7 +4953,7 @@ func (x *Transitions) String() string {
 func (*Transitions) ProtoMessage() {}
 
 func (x *Transitions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4897,7 +4966,7 @@ func (x *Transitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transitions.ProtoReflect.Descriptor instead.
 func (*Transitions) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Transitions) GetReplicas() []*ReplicaTransition {
@@ -4989,7 +5058,7 @@ type ReplicaTransition struct {
 
 func (x *ReplicaTransition) Reset() {
 	*x = ReplicaTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5001,7 +5070,7 @@ func (x *ReplicaTransition) String() string {
 func (*ReplicaTransition) ProtoMessage() {}
 
 func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5014,7 +5083,7 @@ func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaTransition.ProtoReflect.Descriptor instead.
 func (*ReplicaTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReplicaTransition) GetId() string {
@@ -5195,7 +5264,7 @@ type SnapshotTransition struct {
 
 func (x *SnapshotTransition) Reset() {
 	*x = SnapshotTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5207,7 +5276,7 @@ func (x *SnapshotTransition) String() string {
 func (*SnapshotTransition) ProtoMessage() {}
 
 func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5220,7 +5289,7 @@ func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTransition.ProtoReflect.Descriptor instead.
 func (*SnapshotTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SnapshotTransition) GetSnapshotId() string {
@@ -5284,7 +5353,7 @@ type HostTransition struct {
 
 func (x *HostTransition) Reset() {
 	*x = HostTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5296,7 +5365,7 @@ func (x *HostTransition) String() string {
 func (*HostTransition) ProtoMessage() {}
 
 func (x *HostTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5309,7 +5378,7 @@ func (x *HostTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostTransition.ProtoReflect.Descriptor instead.
 func (*HostTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HostTransition) GetId() string {
@@ -5344,7 +5413,7 @@ type PurgeTransition struct {
 
 func (x *PurgeTransition) Reset() {
 	*x = PurgeTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5356,7 +5425,7 @@ func (x *PurgeTransition) String() string {
 func (*PurgeTransition) ProtoMessage() {}
 
 func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5369,7 +5438,7 @@ func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTransition.ProtoReflect.Descriptor instead.
 func (*PurgeTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PurgeTransition) GetHostId() string {
@@ -5397,7 +5466,7 @@ type RemovalTransition struct {
 
 func (x *RemovalTransition) Reset() {
 	*x = RemovalTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5409,7 +5478,7 @@ func (x *RemovalTransition) String() string {
 func (*RemovalTransition) ProtoMessage() {}
 
 func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5422,7 +5491,7 @@ func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalTransition.ProtoReflect.Descriptor instead.
 func (*RemovalTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemovalTransition) GetReplicaId() string {
@@ -5455,14 +5524,17 @@ type ShareTransition struct {
 	// From command version 8 on.
 	Mirror *MirrorChange `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	// With reverted_epoch: the revert has not begun, and is given up. From command version 9 on.
-	CancelRevert  bool `protobuf:"varint,360,opt,name=cancel_revert,json=cancelRevert,proto3" json:"cancel_revert,omitempty"`
+	CancelRevert bool `protobuf:"varint,360,opt,name=cancel_revert,json=cancelRevert,proto3" json:"cancel_revert,omitempty"`
+	// The loss with this LossReport.epoch_to was none: the former owner is back, and had no other writes. From
+	// command version 11 on.
+	VoidLossEpoch uint64 `protobuf:"varint,440,opt,name=void_loss_epoch,json=voidLossEpoch,proto3" json:"void_loss_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShareTransition) Reset() {
 	*x = ShareTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5474,7 +5546,7 @@ func (x *ShareTransition) String() string {
 func (*ShareTransition) ProtoMessage() {}
 
 func (x *ShareTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5487,7 +5559,7 @@ func (x *ShareTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTransition.ProtoReflect.Descriptor instead.
 func (*ShareTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ShareTransition) GetId() string {
@@ -5567,6 +5639,13 @@ func (x *ShareTransition) GetCancelRevert() bool {
 	return false
 }
 
+func (x *ShareTransition) GetVoidLossEpoch() uint64 {
+	if x != nil {
+		return x.VoidLossEpoch
+	}
+	return 0
+}
+
 // MirrorChange advances the membership of a writable share by one step.
 type MirrorChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5581,7 +5660,7 @@ type MirrorChange struct {
 
 func (x *MirrorChange) Reset() {
 	*x = MirrorChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5593,7 +5672,7 @@ func (x *MirrorChange) String() string {
 func (*MirrorChange) ProtoMessage() {}
 
 func (x *MirrorChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5606,7 +5685,7 @@ func (x *MirrorChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorChange.ProtoReflect.Descriptor instead.
 func (*MirrorChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MirrorChange) GetExpectedRevision() uint64 {
@@ -5650,7 +5729,7 @@ type FoundEpochs struct {
 
 func (x *FoundEpochs) Reset() {
 	*x = FoundEpochs{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5662,7 +5741,7 @@ func (x *FoundEpochs) String() string {
 func (*FoundEpochs) ProtoMessage() {}
 
 func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5675,7 +5754,7 @@ func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundEpochs.ProtoReflect.Descriptor instead.
 func (*FoundEpochs) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *FoundEpochs) GetExpectedEpoch() uint64 {
@@ -5732,7 +5811,7 @@ type DismissUnknownReplica struct {
 
 func (x *DismissUnknownReplica) Reset() {
 	*x = DismissUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5744,7 +5823,7 @@ func (x *DismissUnknownReplica) String() string {
 func (*DismissUnknownReplica) ProtoMessage() {}
 
 func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5757,7 +5836,7 @@ func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DismissUnknownReplica.ProtoReflect.Descriptor instead.
 func (*DismissUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DismissUnknownReplica) GetShareId() string {
@@ -5788,7 +5867,7 @@ type CommitDemotion struct {
 
 func (x *CommitDemotion) Reset() {
 	*x = CommitDemotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5800,7 +5879,7 @@ func (x *CommitDemotion) String() string {
 func (*CommitDemotion) ProtoMessage() {}
 
 func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +5892,7 @@ func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitDemotion.ProtoReflect.Descriptor instead.
 func (*CommitDemotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CommitDemotion) GetShareId() string {
@@ -5865,7 +5944,7 @@ type CommitSeal struct {
 
 func (x *CommitSeal) Reset() {
 	*x = CommitSeal{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5877,7 +5956,7 @@ func (x *CommitSeal) String() string {
 func (*CommitSeal) ProtoMessage() {}
 
 func (x *CommitSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5890,7 +5969,7 @@ func (x *CommitSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSeal.ProtoReflect.Descriptor instead.
 func (*CommitSeal) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CommitSeal) GetShareId() string {
@@ -5943,7 +6022,7 @@ type CommitProof struct {
 
 func (x *CommitProof) Reset() {
 	*x = CommitProof{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5955,7 +6034,7 @@ func (x *CommitProof) String() string {
 func (*CommitProof) ProtoMessage() {}
 
 func (x *CommitProof) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5968,7 +6047,7 @@ func (x *CommitProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitProof.ProtoReflect.Descriptor instead.
 func (*CommitProof) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CommitProof) GetShareId() string {
@@ -6032,7 +6111,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6044,7 +6123,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6057,7 +6136,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Activate) GetShareId() string {
@@ -6114,7 +6193,7 @@ type AcknowledgeLoss struct {
 
 func (x *AcknowledgeLoss) Reset() {
 	*x = AcknowledgeLoss{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6126,7 +6205,7 @@ func (x *AcknowledgeLoss) String() string {
 func (*AcknowledgeLoss) ProtoMessage() {}
 
 func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6139,7 +6218,7 @@ func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLoss.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLoss) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AcknowledgeLoss) GetShareId() string {
@@ -6166,7 +6245,7 @@ type CheckHash struct {
 
 func (x *CheckHash) Reset() {
 	*x = CheckHash{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6178,7 +6257,7 @@ func (x *CheckHash) String() string {
 func (*CheckHash) ProtoMessage() {}
 
 func (x *CheckHash) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6191,7 +6270,7 @@ func (x *CheckHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHash.ProtoReflect.Descriptor instead.
 func (*CheckHash) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CheckHash) GetIndex() uint64 {
@@ -6217,7 +6296,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6229,7 +6308,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6242,7 +6321,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -6262,7 +6341,7 @@ type SetCommandVersion struct {
 
 func (x *SetCommandVersion) Reset() {
 	*x = SetCommandVersion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6274,7 +6353,7 @@ func (x *SetCommandVersion) String() string {
 func (*SetCommandVersion) ProtoMessage() {}
 
 func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6287,7 +6366,7 @@ func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCommandVersion.ProtoReflect.Descriptor instead.
 func (*SetCommandVersion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetCommandVersion) GetVersion() uint32 {
@@ -6313,7 +6392,7 @@ type SetLeaseWait struct {
 
 func (x *SetLeaseWait) Reset() {
 	*x = SetLeaseWait{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6325,7 +6404,7 @@ func (x *SetLeaseWait) String() string {
 func (*SetLeaseWait) ProtoMessage() {}
 
 func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6338,7 +6417,7 @@ func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseWait.ProtoReflect.Descriptor instead.
 func (*SetLeaseWait) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetLeaseWait) GetWait() *durationpb.Duration {
@@ -6371,7 +6450,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +6462,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +6475,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -6479,7 +6558,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6491,7 +6570,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6504,7 +6583,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -6831,7 +6910,7 @@ type KeptAudit struct {
 
 func (x *KeptAudit) Reset() {
 	*x = KeptAudit{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6843,7 +6922,7 @@ func (x *KeptAudit) String() string {
 func (*KeptAudit) ProtoMessage() {}
 
 func (x *KeptAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6856,7 +6935,7 @@ func (x *KeptAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAudit.ProtoReflect.Descriptor instead.
 func (*KeptAudit) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *KeptAudit) GetRecord() *v1.AuditRecord {
@@ -6884,7 +6963,7 @@ type PurgeUnknownReplica struct {
 
 func (x *PurgeUnknownReplica) Reset() {
 	*x = PurgeUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6896,7 +6975,7 @@ func (x *PurgeUnknownReplica) String() string {
 func (*PurgeUnknownReplica) ProtoMessage() {}
 
 func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6909,7 +6988,7 @@ func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplica.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
@@ -6931,7 +7010,7 @@ type IsolationChange struct {
 
 func (x *IsolationChange) Reset() {
 	*x = IsolationChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6943,7 +7022,7 @@ func (x *IsolationChange) String() string {
 func (*IsolationChange) ProtoMessage() {}
 
 func (x *IsolationChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6956,7 +7035,7 @@ func (x *IsolationChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IsolationChange.ProtoReflect.Descriptor instead.
 func (*IsolationChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{77}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *IsolationChange) GetTo() v1.OnIsolation {
@@ -6989,7 +7068,7 @@ type DeleteNetwork struct {
 
 func (x *DeleteNetwork) Reset() {
 	*x = DeleteNetwork{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7001,7 +7080,7 @@ func (x *DeleteNetwork) String() string {
 func (*DeleteNetwork) ProtoMessage() {}
 
 func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7014,7 +7093,7 @@ func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNetwork.ProtoReflect.Descriptor instead.
 func (*DeleteNetwork) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{78}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DeleteNetwork) GetId() string {
@@ -7046,7 +7125,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7058,7 +7137,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7071,7 +7150,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{79}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ChangeGroup) GetGroupId() string {
@@ -7143,7 +7222,7 @@ type MemberCopy struct {
 
 func (x *MemberCopy) Reset() {
 	*x = MemberCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7234,7 @@ func (x *MemberCopy) String() string {
 func (*MemberCopy) ProtoMessage() {}
 
 func (x *MemberCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7247,7 @@ func (x *MemberCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberCopy.ProtoReflect.Descriptor instead.
 func (*MemberCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{80}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *MemberCopy) GetShareId() string {
@@ -7203,7 +7282,7 @@ type SetReplicaOffsite struct {
 
 func (x *SetReplicaOffsite) Reset() {
 	*x = SetReplicaOffsite{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7215,7 +7294,7 @@ func (x *SetReplicaOffsite) String() string {
 func (*SetReplicaOffsite) ProtoMessage() {}
 
 func (x *SetReplicaOffsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7228,7 +7307,7 @@ func (x *SetReplicaOffsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaOffsite.ProtoReflect.Descriptor instead.
 func (*SetReplicaOffsite) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{81}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SetReplicaOffsite) GetId() string {
@@ -7267,7 +7346,7 @@ type BeginRecovery struct {
 
 func (x *BeginRecovery) Reset() {
 	*x = BeginRecovery{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7279,7 +7358,7 @@ func (x *BeginRecovery) String() string {
 func (*BeginRecovery) ProtoMessage() {}
 
 func (x *BeginRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7292,7 +7371,7 @@ func (x *BeginRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRecovery.ProtoReflect.Descriptor instead.
 func (*BeginRecovery) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{82}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *BeginRecovery) GetFromReplicaId() string {
@@ -7361,7 +7440,7 @@ type FoundCopy struct {
 
 func (x *FoundCopy) Reset() {
 	*x = FoundCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7373,7 +7452,7 @@ func (x *FoundCopy) String() string {
 func (*FoundCopy) ProtoMessage() {}
 
 func (x *FoundCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7386,7 +7465,7 @@ func (x *FoundCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundCopy.ProtoReflect.Descriptor instead.
 func (*FoundCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{83}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FoundCopy) GetShare() *v1.Share {
@@ -7437,7 +7516,7 @@ type EndRecovery struct {
 
 func (x *EndRecovery) Reset() {
 	*x = EndRecovery{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7449,7 +7528,7 @@ func (x *EndRecovery) String() string {
 func (*EndRecovery) ProtoMessage() {}
 
 func (x *EndRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7462,7 +7541,7 @@ func (x *EndRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecovery.ProtoReflect.Descriptor instead.
 func (*EndRecovery) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{84}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *EndRecovery) GetShareId() string {
@@ -7490,7 +7569,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\x9e)\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xef)\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -7583,7 +7662,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x13set_replica_offsite\x18\xd4\x02 \x01(\v2\x1f.tarn.raft.v1.SetReplicaOffsiteH\x00R\x11setReplicaOffsite\x12E\n" +
 	"\x0ebegin_recovery\x18\xd5\x02 \x01(\v2\x1b.tarn.raft.v1.BeginRecoveryH\x00R\rbeginRecovery\x12?\n" +
 	"\fend_recovery\x18\xd6\x02 \x01(\v2\x19.tarn.raft.v1.EndRecoveryH\x00R\vendRecovery\x12F\n" +
-	"\x0fend_host_shares\x18\xde\x02 \x01(\v2\x1b.tarn.raft.v1.EndHostSharesH\x00R\rendHostSharesB\x06\n" +
+	"\x0fend_host_shares\x18\xde\x02 \x01(\v2\x1b.tarn.raft.v1.EndHostSharesH\x00R\rendHostShares\x12O\n" +
+	"\x12set_host_evacuated\x18\xb8\x03 \x01(\v2\x1e.tarn.raft.v1.SetHostEvacuatedH\x00R\x10setHostEvacuatedB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -7818,7 +7898,10 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"adminState\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12#\n" +
 	"\rend_addresses\x18\x04 \x01(\bR\fendAddresses\x12,\n" +
-	"\x06target\x18\x05 \x01(\v2\x14.tarn.v1.DrainTargetR\x06target\"\x1c\n" +
+	"\x06target\x18\x05 \x01(\v2\x14.tarn.v1.DrainTargetR\x06target\"@\n" +
+	"\x10SetHostEvacuated\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
+	"\tevacuated\x18\x02 \x01(\bR\tevacuated\"\x1c\n" +
 	"\n" +
 	"RemoveHost\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"?\n" +
@@ -7921,7 +8004,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\"2\n" +
 	"\x11RemovalTransition\x12\x1d\n" +
 	"\n" +
-	"replica_id\x18\x01 \x01(\tR\treplicaId\"\xf1\x03\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\"\x9a\x04\n" +
 	"\x0fShareTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
 	"\x19expected_pending_size_gib\x18\x02 \x01(\x03R\x16expectedPendingSizeGib\x124\n" +
@@ -7934,7 +8017,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\tisolation\x18\xf0\x01 \x01(\v2\x1d.tarn.raft.v1.IsolationChangeR\tisolation\x12$\n" +
 	"\rforeign_epoch\x18\xf1\x01 \x01(\x04R\fforeignEpoch\x123\n" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x1a.tarn.raft.v1.MirrorChangeR\x06mirror\x12$\n" +
-	"\rcancel_revert\x18\xe8\x02 \x01(\bR\fcancelRevert\"y\n" +
+	"\rcancel_revert\x18\xe8\x02 \x01(\bR\fcancelRevert\x12'\n" +
+	"\x0fvoid_loss_epoch\x18\xb8\x03 \x01(\x04R\rvoidLossEpoch\"y\n" +
 	"\fMirrorChange\x12+\n" +
 	"\x11expected_revision\x18\x01 \x01(\x04R\x10expectedRevision\x12,\n" +
 	"\x04step\x18\x02 \x01(\x0e2\x18.tarn.raft.v1.MirrorStepR\x04step\x12\x0e\n" +
@@ -8118,7 +8202,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -8166,103 +8250,104 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*DeleteMessage)(nil),         // 43: tarn.raft.v1.DeleteMessage
 	(*RegisterHost)(nil),          // 44: tarn.raft.v1.RegisterHost
 	(*SetHostAdminState)(nil),     // 45: tarn.raft.v1.SetHostAdminState
-	(*RemoveHost)(nil),            // 46: tarn.raft.v1.RemoveHost
-	(*PurgeDivergentCopy)(nil),    // 47: tarn.raft.v1.PurgeDivergentCopy
-	(*JoinToken)(nil),             // 48: tarn.raft.v1.JoinToken
-	(*RevokeJoinToken)(nil),       // 49: tarn.raft.v1.RevokeJoinToken
-	(*UserRecord)(nil),            // 50: tarn.raft.v1.UserRecord
-	(*PutUser)(nil),               // 51: tarn.raft.v1.PutUser
-	(*RevokeUser)(nil),            // 52: tarn.raft.v1.RevokeUser
-	(*PutJoinToken)(nil),          // 53: tarn.raft.v1.PutJoinToken
-	(*UseJoinToken)(nil),          // 54: tarn.raft.v1.UseJoinToken
-	(*Transitions)(nil),           // 55: tarn.raft.v1.Transitions
-	(*ReplicaTransition)(nil),     // 56: tarn.raft.v1.ReplicaTransition
-	(*SnapshotTransition)(nil),    // 57: tarn.raft.v1.SnapshotTransition
-	(*HostTransition)(nil),        // 58: tarn.raft.v1.HostTransition
-	(*PurgeTransition)(nil),       // 59: tarn.raft.v1.PurgeTransition
-	(*RemovalTransition)(nil),     // 60: tarn.raft.v1.RemovalTransition
-	(*ShareTransition)(nil),       // 61: tarn.raft.v1.ShareTransition
-	(*MirrorChange)(nil),          // 62: tarn.raft.v1.MirrorChange
-	(*FoundEpochs)(nil),           // 63: tarn.raft.v1.FoundEpochs
-	(*DismissUnknownReplica)(nil), // 64: tarn.raft.v1.DismissUnknownReplica
-	(*CommitDemotion)(nil),        // 65: tarn.raft.v1.CommitDemotion
-	(*CommitSeal)(nil),            // 66: tarn.raft.v1.CommitSeal
-	(*CommitProof)(nil),           // 67: tarn.raft.v1.CommitProof
-	(*Activate)(nil),              // 68: tarn.raft.v1.Activate
-	(*AcknowledgeLoss)(nil),       // 69: tarn.raft.v1.AcknowledgeLoss
-	(*CheckHash)(nil),             // 70: tarn.raft.v1.CheckHash
-	(*InitCluster)(nil),           // 71: tarn.raft.v1.InitCluster
-	(*SetCommandVersion)(nil),     // 72: tarn.raft.v1.SetCommandVersion
-	(*SetLeaseWait)(nil),          // 73: tarn.raft.v1.SetLeaseWait
-	(*SnapshotHeader)(nil),        // 74: tarn.raft.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 75: tarn.raft.v1.SnapshotRecord
-	(*KeptAudit)(nil),             // 76: tarn.raft.v1.KeptAudit
-	(*PurgeUnknownReplica)(nil),   // 77: tarn.raft.v1.PurgeUnknownReplica
-	(*IsolationChange)(nil),       // 78: tarn.raft.v1.IsolationChange
-	(*DeleteNetwork)(nil),         // 79: tarn.raft.v1.DeleteNetwork
-	(*ChangeGroup)(nil),           // 80: tarn.raft.v1.ChangeGroup
-	(*MemberCopy)(nil),            // 81: tarn.raft.v1.MemberCopy
-	(*SetReplicaOffsite)(nil),     // 82: tarn.raft.v1.SetReplicaOffsite
-	(*BeginRecovery)(nil),         // 83: tarn.raft.v1.BeginRecovery
-	(*FoundCopy)(nil),             // 84: tarn.raft.v1.FoundCopy
-	(*EndRecovery)(nil),           // 85: tarn.raft.v1.EndRecovery
-	nil,                           // 86: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 87: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 88: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 89: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 90: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 91: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 92: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 93: tarn.raft.v1.EndRecovery.HeadsEntry
-	(*timestamppb.Timestamp)(nil), // 94: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 95: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 96: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 97: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 98: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 99: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 100: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 101: tarn.v1.Share
-	(*v1.Replica)(nil),            // 102: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 103: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 104: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 105: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 106: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 107: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 108: tarn.v1.User
-	(*v1.Lock)(nil),               // 109: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 110: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 111: tarn.v1.QuotaExceeded
-	(*v1.ShareOrigin)(nil),        // 112: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 113: google.protobuf.Duration
-	(v1.Status)(0),                // 114: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 115: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 116: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 117: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 118: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 119: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 120: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 121: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 122: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 123: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 124: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 125: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 126: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 127: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 128: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 129: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 130: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 131: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 132: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 133: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 134: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 135: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 136: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 137: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 138: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 139: tarn.v1.RecoveryGoal
+	(*SetHostEvacuated)(nil),      // 46: tarn.raft.v1.SetHostEvacuated
+	(*RemoveHost)(nil),            // 47: tarn.raft.v1.RemoveHost
+	(*PurgeDivergentCopy)(nil),    // 48: tarn.raft.v1.PurgeDivergentCopy
+	(*JoinToken)(nil),             // 49: tarn.raft.v1.JoinToken
+	(*RevokeJoinToken)(nil),       // 50: tarn.raft.v1.RevokeJoinToken
+	(*UserRecord)(nil),            // 51: tarn.raft.v1.UserRecord
+	(*PutUser)(nil),               // 52: tarn.raft.v1.PutUser
+	(*RevokeUser)(nil),            // 53: tarn.raft.v1.RevokeUser
+	(*PutJoinToken)(nil),          // 54: tarn.raft.v1.PutJoinToken
+	(*UseJoinToken)(nil),          // 55: tarn.raft.v1.UseJoinToken
+	(*Transitions)(nil),           // 56: tarn.raft.v1.Transitions
+	(*ReplicaTransition)(nil),     // 57: tarn.raft.v1.ReplicaTransition
+	(*SnapshotTransition)(nil),    // 58: tarn.raft.v1.SnapshotTransition
+	(*HostTransition)(nil),        // 59: tarn.raft.v1.HostTransition
+	(*PurgeTransition)(nil),       // 60: tarn.raft.v1.PurgeTransition
+	(*RemovalTransition)(nil),     // 61: tarn.raft.v1.RemovalTransition
+	(*ShareTransition)(nil),       // 62: tarn.raft.v1.ShareTransition
+	(*MirrorChange)(nil),          // 63: tarn.raft.v1.MirrorChange
+	(*FoundEpochs)(nil),           // 64: tarn.raft.v1.FoundEpochs
+	(*DismissUnknownReplica)(nil), // 65: tarn.raft.v1.DismissUnknownReplica
+	(*CommitDemotion)(nil),        // 66: tarn.raft.v1.CommitDemotion
+	(*CommitSeal)(nil),            // 67: tarn.raft.v1.CommitSeal
+	(*CommitProof)(nil),           // 68: tarn.raft.v1.CommitProof
+	(*Activate)(nil),              // 69: tarn.raft.v1.Activate
+	(*AcknowledgeLoss)(nil),       // 70: tarn.raft.v1.AcknowledgeLoss
+	(*CheckHash)(nil),             // 71: tarn.raft.v1.CheckHash
+	(*InitCluster)(nil),           // 72: tarn.raft.v1.InitCluster
+	(*SetCommandVersion)(nil),     // 73: tarn.raft.v1.SetCommandVersion
+	(*SetLeaseWait)(nil),          // 74: tarn.raft.v1.SetLeaseWait
+	(*SnapshotHeader)(nil),        // 75: tarn.raft.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 76: tarn.raft.v1.SnapshotRecord
+	(*KeptAudit)(nil),             // 77: tarn.raft.v1.KeptAudit
+	(*PurgeUnknownReplica)(nil),   // 78: tarn.raft.v1.PurgeUnknownReplica
+	(*IsolationChange)(nil),       // 79: tarn.raft.v1.IsolationChange
+	(*DeleteNetwork)(nil),         // 80: tarn.raft.v1.DeleteNetwork
+	(*ChangeGroup)(nil),           // 81: tarn.raft.v1.ChangeGroup
+	(*MemberCopy)(nil),            // 82: tarn.raft.v1.MemberCopy
+	(*SetReplicaOffsite)(nil),     // 83: tarn.raft.v1.SetReplicaOffsite
+	(*BeginRecovery)(nil),         // 84: tarn.raft.v1.BeginRecovery
+	(*FoundCopy)(nil),             // 85: tarn.raft.v1.FoundCopy
+	(*EndRecovery)(nil),           // 86: tarn.raft.v1.EndRecovery
+	nil,                           // 87: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 88: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 89: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 90: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 91: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 92: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 93: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 94: tarn.raft.v1.EndRecovery.HeadsEntry
+	(*timestamppb.Timestamp)(nil), // 95: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 96: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 97: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 98: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 99: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 100: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 101: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 102: tarn.v1.Share
+	(*v1.Replica)(nil),            // 103: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 104: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 105: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 106: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 107: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 108: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 109: tarn.v1.User
+	(*v1.Lock)(nil),               // 110: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 111: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 112: tarn.v1.QuotaExceeded
+	(*v1.ShareOrigin)(nil),        // 113: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 114: google.protobuf.Duration
+	(v1.Status)(0),                // 115: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 116: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 117: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 118: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 119: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 120: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 121: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 122: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 123: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 124: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 125: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 126: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 127: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 128: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 129: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 130: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 131: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 132: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 133: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 134: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 135: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 136: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 137: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 138: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 139: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 140: tarn.v1.RecoveryGoal
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	94,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	95,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8292,182 +8377,183 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	43,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
 	44,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
 	45,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
-	46,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
-	53,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
-	54,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
+	47,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
+	54,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
+	55,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
 	23,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
 	16,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
 	33,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
-	55,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
+	56,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
 	25,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
-	65,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
-	66,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
-	67,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
-	68,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
-	70,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
-	71,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
-	47,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
-	77,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
-	72,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
-	51,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
-	52,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
-	64,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
-	73,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
-	69,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
+	66,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
+	67,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
+	68,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
+	69,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
+	71,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
+	72,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
+	48,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
+	78,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
+	73,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
+	52,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
+	53,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
+	65,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
+	74,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
+	70,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
 	10,  // 52: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
-	49,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
+	50,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
 	12,  // 54: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
 	13,  // 55: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
 	14,  // 56: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
 	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	95,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	96,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
-	79,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
-	79,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	97,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	98,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	99,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	96,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	97,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	80,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
+	80,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
+	98,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	99,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	100, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
-	80,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
-	82,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
-	83,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
-	85,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
+	81,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
+	83,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
+	84,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
+	86,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
 	21,  // 72: tarn.raft.v1.Command.end_host_shares:type_name -> tarn.raft.v1.EndHostShares
-	94,  // 73: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 74: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	100, // 75: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	101, // 76: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	102, // 77: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	103, // 78: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	104, // 79: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	105, // 80: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	106, // 81: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	107, // 82: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	108, // 83: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	109, // 84: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	110, // 85: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	95,  // 86: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	96,  // 87: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	111, // 88: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	100, // 89: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	101, // 90: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	102, // 91: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	112, // 92: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
-	86,  // 93: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	101, // 94: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	113, // 95: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	94,  // 96: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	14,  // 97: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	114, // 98: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	102, // 99: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	87,  // 100: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	102, // 101: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	88,  // 102: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	115, // 103: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	116, // 104: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	113, // 105: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	113, // 106: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	114, // 107: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	117, // 108: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	113, // 109: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	103, // 110: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	89,  // 111: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	118, // 112: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	114, // 113: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	104, // 114: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	109, // 115: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	119, // 116: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	118, // 117: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	109, // 118: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	120, // 119: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	105, // 120: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	106, // 121: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	121, // 122: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	122, // 123: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	107, // 124: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	94,  // 125: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	94,  // 126: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	108, // 127: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	108, // 128: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	48,  // 129: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	56,  // 130: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	57,  // 131: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	58,  // 132: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	61,  // 133: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	123, // 134: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	59,  // 135: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	60,  // 136: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	114, // 137: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	117, // 138: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	124, // 139: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	125, // 140: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	94,  // 141: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	126, // 142: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	127, // 143: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	94,  // 144: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	94,  // 145: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	114, // 146: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	94,  // 147: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	128, // 148: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	128, // 149: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	114, // 150: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	63,  // 151: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	78,  // 152: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	62,  // 153: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 154: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	129, // 155: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	94,  // 156: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	94,  // 157: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	130, // 158: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	131, // 159: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	123, // 160: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	68,  // 161: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	113, // 162: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	94,  // 163: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	113, // 164: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	100, // 165: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	101, // 166: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	102, // 167: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	103, // 168: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	132, // 169: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	104, // 170: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	105, // 171: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	123, // 172: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	106, // 173: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	48,  // 174: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	133, // 175: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	50,  // 176: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 177: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	76,  // 178: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	107, // 179: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	109, // 180: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	97,  // 181: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	99,  // 182: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	95,  // 183: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	96,  // 184: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	133, // 185: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	134, // 186: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	107, // 187: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	135, // 188: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	136, // 189: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	90,  // 190: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	81,  // 191: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	91,  // 192: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	137, // 193: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	138, // 194: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	92,  // 195: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	84,  // 196: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	101, // 197: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	102, // 198: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	139, // 199: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	93,  // 200: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	201, // [201:201] is the sub-list for method output_type
-	201, // [201:201] is the sub-list for method input_type
-	201, // [201:201] is the sub-list for extension type_name
-	201, // [201:201] is the sub-list for extension extendee
-	0,   // [0:201] is the sub-list for field type_name
+	46,  // 73: tarn.raft.v1.Command.set_host_evacuated:type_name -> tarn.raft.v1.SetHostEvacuated
+	95,  // 74: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 75: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	101, // 76: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	102, // 77: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	103, // 78: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	104, // 79: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	105, // 80: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	106, // 81: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	107, // 82: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	108, // 83: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	109, // 84: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	110, // 85: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	111, // 86: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	96,  // 87: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	97,  // 88: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	112, // 89: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	101, // 90: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	102, // 91: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	103, // 92: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	113, // 93: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	87,  // 94: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	102, // 95: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	114, // 96: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	95,  // 97: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	14,  // 98: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
+	115, // 99: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	103, // 100: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	88,  // 101: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	103, // 102: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	89,  // 103: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	116, // 104: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	117, // 105: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	114, // 106: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	114, // 107: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	115, // 108: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	118, // 109: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	114, // 110: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	104, // 111: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	90,  // 112: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	119, // 113: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	115, // 114: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	105, // 115: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	110, // 116: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	120, // 117: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	119, // 118: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	110, // 119: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	121, // 120: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	106, // 121: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	107, // 122: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	122, // 123: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	123, // 124: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	108, // 125: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	95,  // 126: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	95,  // 127: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	109, // 128: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	109, // 129: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	49,  // 130: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	57,  // 131: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	58,  // 132: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	59,  // 133: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	62,  // 134: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	124, // 135: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	60,  // 136: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	61,  // 137: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	115, // 138: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	118, // 139: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	125, // 140: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	126, // 141: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	95,  // 142: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	127, // 143: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	128, // 144: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	95,  // 145: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	95,  // 146: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	115, // 147: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	95,  // 148: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	129, // 149: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	129, // 150: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	115, // 151: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	64,  // 152: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	79,  // 153: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	63,  // 154: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 155: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	130, // 156: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	95,  // 157: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	95,  // 158: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	131, // 159: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	132, // 160: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	124, // 161: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	69,  // 162: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	114, // 163: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	95,  // 164: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	114, // 165: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	101, // 166: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	102, // 167: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	103, // 168: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	104, // 169: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	133, // 170: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	105, // 171: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	106, // 172: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	124, // 173: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	107, // 174: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	49,  // 175: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	134, // 176: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	51,  // 177: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 178: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	77,  // 179: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	108, // 180: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	110, // 181: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	98,  // 182: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	100, // 183: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	96,  // 184: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	97,  // 185: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	134, // 186: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	135, // 187: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	108, // 188: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	136, // 189: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	137, // 190: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	91,  // 191: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	82,  // 192: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	92,  // 193: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	138, // 194: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	139, // 195: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	93,  // 196: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	85,  // 197: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	102, // 198: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	103, // 199: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	140, // 200: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	94,  // 201: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	202, // [202:202] is the sub-list for method output_type
+	202, // [202:202] is the sub-list for method input_type
+	202, // [202:202] is the sub-list for extension type_name
+	202, // [202:202] is the sub-list for extension extendee
+	0,   // [0:202] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -8547,6 +8633,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_BeginRecovery)(nil),
 		(*Command_EndRecovery)(nil),
 		(*Command_EndHostShares)(nil),
+		(*Command_SetHostEvacuated)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -8566,8 +8653,8 @@ func file_tarn_raft_v1_command_proto_init() {
 	file_tarn_raft_v1_command_proto_msgTypes[8].OneofWrappers = []any{}
 	file_tarn_raft_v1_command_proto_msgTypes[30].OneofWrappers = []any{}
 	file_tarn_raft_v1_command_proto_msgTypes[38].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[55].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[74].OneofWrappers = []any{
+	file_tarn_raft_v1_command_proto_msgTypes[56].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[75].OneofWrappers = []any{
 		(*SnapshotRecord_ShareType)(nil),
 		(*SnapshotRecord_Share)(nil),
 		(*SnapshotRecord_Replica)(nil),
@@ -8595,7 +8682,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   93,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -53,6 +53,15 @@ const (
 	// HostServiceFailOverHostProcedure is the fully-qualified name of the HostService's FailOverHost
 	// RPC.
 	HostServiceFailOverHostProcedure = "/tarn.v1.HostService/FailOverHost"
+	// HostServiceFailOverZoneProcedure is the fully-qualified name of the HostService's FailOverZone
+	// RPC.
+	HostServiceFailOverZoneProcedure = "/tarn.v1.HostService/FailOverZone"
+	// HostServiceEvacuateProcedure is the fully-qualified name of the HostService's Evacuate RPC.
+	HostServiceEvacuateProcedure = "/tarn.v1.HostService/Evacuate"
+	// HostServiceFailBackProcedure is the fully-qualified name of the HostService's FailBack RPC.
+	HostServiceFailBackProcedure = "/tarn.v1.HostService/FailBack"
+	// HostServiceRebalanceProcedure is the fully-qualified name of the HostService's Rebalance RPC.
+	HostServiceRebalanceProcedure = "/tarn.v1.HostService/Rebalance"
 	// HostServiceReplaceHostProcedure is the fully-qualified name of the HostService's ReplaceHost RPC.
 	HostServiceReplaceHostProcedure = "/tarn.v1.HostService/ReplaceHost"
 	// HostServiceRemoveHostProcedure is the fully-qualified name of the HostService's RemoveHost RPC.
@@ -62,6 +71,8 @@ const (
 	// HostServiceListAvailabilityZonesProcedure is the fully-qualified name of the HostService's
 	// ListAvailabilityZones RPC.
 	HostServiceListAvailabilityZonesProcedure = "/tarn.v1.HostService/ListAvailabilityZones"
+	// HostServiceListZonesProcedure is the fully-qualified name of the HostService's ListZones RPC.
+	HostServiceListZonesProcedure = "/tarn.v1.HostService/ListZones"
 	// OperatorServiceGetStatusProcedure is the fully-qualified name of the OperatorService's GetStatus
 	// RPC.
 	OperatorServiceGetStatusProcedure = "/tarn.v1.OperatorService/GetStatus"
@@ -147,6 +158,18 @@ type HostServiceClient interface {
 	// consents. It begins one forced promotion for each consent, with the caller's rights, and does not
 	// wait for them; see GetPromotion. FAILED_PRECONDITION while the host reports and has its pools.
 	FailOverHost(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
+	// FailOverHost for all hosts of the zone that id names. No replica in that zone takes over. With dry_run
+	// it also answers while the zone lives.
+	FailOverZone(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
+	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated.
+	// The copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them.
+	Evacuate(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
+	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned
+	// promotions. Hosts that are up are no longer marked as evacuated.
+	FailBack(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
+	// Moves copies from full pools to empty ones, and out of zones that they had to share. The leader
+	// completes the moves that have begun.
+	Rebalance(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
 	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and
 	// EnableHost stops it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all
 	// control-plane nodes know this method.
@@ -155,6 +178,7 @@ type HostServiceClient interface {
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
 	ListAvailabilityZones(context.Context, *v1.ListAvailabilityZonesRequest) (*v1.ListAvailabilityZonesResponse, error)
+	ListZones(context.Context, *v1.ListZonesRequest) (*v1.ListZonesResponse, error)
 }
 
 // NewHostServiceClient constructs a client for the tarn.v1.HostService service. By default, it uses
@@ -210,6 +234,30 @@ func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(hostServiceMethods.ByName("FailOverHost")),
 			connect.WithClientOptions(opts...),
 		),
+		failOverZone: connect.NewClient[v1.FailOverHostRequest, v1.FailOverHostResponse](
+			httpClient,
+			baseURL+HostServiceFailOverZoneProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("FailOverZone")),
+			connect.WithClientOptions(opts...),
+		),
+		evacuate: connect.NewClient[v1.MoveSharesRequest, v1.MoveSharesResponse](
+			httpClient,
+			baseURL+HostServiceEvacuateProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("Evacuate")),
+			connect.WithClientOptions(opts...),
+		),
+		failBack: connect.NewClient[v1.MoveSharesRequest, v1.MoveSharesResponse](
+			httpClient,
+			baseURL+HostServiceFailBackProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("FailBack")),
+			connect.WithClientOptions(opts...),
+		),
+		rebalance: connect.NewClient[v1.MoveSharesRequest, v1.MoveSharesResponse](
+			httpClient,
+			baseURL+HostServiceRebalanceProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("Rebalance")),
+			connect.WithClientOptions(opts...),
+		),
 		replaceHost: connect.NewClient[v1.ReplaceHostRequest, v1.Host](
 			httpClient,
 			baseURL+HostServiceReplaceHostProcedure,
@@ -234,6 +282,12 @@ func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(hostServiceMethods.ByName("ListAvailabilityZones")),
 			connect.WithClientOptions(opts...),
 		),
+		listZones: connect.NewClient[v1.ListZonesRequest, v1.ListZonesResponse](
+			httpClient,
+			baseURL+HostServiceListZonesProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("ListZones")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -246,10 +300,15 @@ type hostServiceClient struct {
 	drainHost             *connect.Client[v1.DisableHostRequest, v1.Host]
 	previewFailover       *connect.Client[v1.PreviewFailoverRequest, v1.PreviewFailoverResponse]
 	failOverHost          *connect.Client[v1.FailOverHostRequest, v1.FailOverHostResponse]
+	failOverZone          *connect.Client[v1.FailOverHostRequest, v1.FailOverHostResponse]
+	evacuate              *connect.Client[v1.MoveSharesRequest, v1.MoveSharesResponse]
+	failBack              *connect.Client[v1.MoveSharesRequest, v1.MoveSharesResponse]
+	rebalance             *connect.Client[v1.MoveSharesRequest, v1.MoveSharesResponse]
 	replaceHost           *connect.Client[v1.ReplaceHostRequest, v1.Host]
 	removeHost            *connect.Client[v1.GetRequest, v1.Empty]
 	listPools             *connect.Client[v1.ListPoolsRequest, v1.ListPoolsResponse]
 	listAvailabilityZones *connect.Client[v1.ListAvailabilityZonesRequest, v1.ListAvailabilityZonesResponse]
+	listZones             *connect.Client[v1.ListZonesRequest, v1.ListZonesResponse]
 }
 
 // GetHost calls tarn.v1.HostService.GetHost.
@@ -315,6 +374,42 @@ func (c *hostServiceClient) FailOverHost(ctx context.Context, req *v1.FailOverHo
 	return nil, err
 }
 
+// FailOverZone calls tarn.v1.HostService.FailOverZone.
+func (c *hostServiceClient) FailOverZone(ctx context.Context, req *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error) {
+	response, err := c.failOverZone.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// Evacuate calls tarn.v1.HostService.Evacuate.
+func (c *hostServiceClient) Evacuate(ctx context.Context, req *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error) {
+	response, err := c.evacuate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// FailBack calls tarn.v1.HostService.FailBack.
+func (c *hostServiceClient) FailBack(ctx context.Context, req *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error) {
+	response, err := c.failBack.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// Rebalance calls tarn.v1.HostService.Rebalance.
+func (c *hostServiceClient) Rebalance(ctx context.Context, req *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error) {
+	response, err := c.rebalance.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ReplaceHost calls tarn.v1.HostService.ReplaceHost.
 func (c *hostServiceClient) ReplaceHost(ctx context.Context, req *v1.ReplaceHostRequest) (*v1.Host, error) {
 	response, err := c.replaceHost.CallUnary(ctx, connect.NewRequest(req))
@@ -351,6 +446,15 @@ func (c *hostServiceClient) ListAvailabilityZones(ctx context.Context, req *v1.L
 	return nil, err
 }
 
+// ListZones calls tarn.v1.HostService.ListZones.
+func (c *hostServiceClient) ListZones(ctx context.Context, req *v1.ListZonesRequest) (*v1.ListZonesResponse, error) {
+	response, err := c.listZones.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // HostServiceHandler is an implementation of the tarn.v1.HostService service.
 type HostServiceHandler interface {
 	// Returns a host by id or name.
@@ -369,6 +473,18 @@ type HostServiceHandler interface {
 	// consents. It begins one forced promotion for each consent, with the caller's rights, and does not
 	// wait for them; see GetPromotion. FAILED_PRECONDITION while the host reports and has its pools.
 	FailOverHost(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
+	// FailOverHost for all hosts of the zone that id names. No replica in that zone takes over. With dry_run
+	// it also answers while the zone lives.
+	FailOverZone(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
+	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated.
+	// The copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them.
+	Evacuate(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
+	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned
+	// promotions. Hosts that are up are no longer marked as evacuated.
+	FailBack(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
+	// Moves copies from full pools to empty ones, and out of zones that they had to share. The leader
+	// completes the moves that have begun.
+	Rebalance(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
 	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and
 	// EnableHost stops it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all
 	// control-plane nodes know this method.
@@ -377,6 +493,7 @@ type HostServiceHandler interface {
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
 	ListAvailabilityZones(context.Context, *v1.ListAvailabilityZonesRequest) (*v1.ListAvailabilityZonesResponse, error)
+	ListZones(context.Context, *v1.ListZonesRequest) (*v1.ListZonesResponse, error)
 }
 
 // NewHostServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -428,6 +545,30 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(hostServiceMethods.ByName("FailOverHost")),
 		connect.WithHandlerOptions(opts...),
 	)
+	hostServiceFailOverZoneHandler := connect.NewUnaryHandlerSimple(
+		HostServiceFailOverZoneProcedure,
+		svc.FailOverZone,
+		connect.WithSchema(hostServiceMethods.ByName("FailOverZone")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceEvacuateHandler := connect.NewUnaryHandlerSimple(
+		HostServiceEvacuateProcedure,
+		svc.Evacuate,
+		connect.WithSchema(hostServiceMethods.ByName("Evacuate")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceFailBackHandler := connect.NewUnaryHandlerSimple(
+		HostServiceFailBackProcedure,
+		svc.FailBack,
+		connect.WithSchema(hostServiceMethods.ByName("FailBack")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceRebalanceHandler := connect.NewUnaryHandlerSimple(
+		HostServiceRebalanceProcedure,
+		svc.Rebalance,
+		connect.WithSchema(hostServiceMethods.ByName("Rebalance")),
+		connect.WithHandlerOptions(opts...),
+	)
 	hostServiceReplaceHostHandler := connect.NewUnaryHandlerSimple(
 		HostServiceReplaceHostProcedure,
 		svc.ReplaceHost,
@@ -452,6 +593,12 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(hostServiceMethods.ByName("ListAvailabilityZones")),
 		connect.WithHandlerOptions(opts...),
 	)
+	hostServiceListZonesHandler := connect.NewUnaryHandlerSimple(
+		HostServiceListZonesProcedure,
+		svc.ListZones,
+		connect.WithSchema(hostServiceMethods.ByName("ListZones")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.HostService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case HostServiceGetHostProcedure:
@@ -468,6 +615,14 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 			hostServicePreviewFailoverHandler.ServeHTTP(w, r)
 		case HostServiceFailOverHostProcedure:
 			hostServiceFailOverHostHandler.ServeHTTP(w, r)
+		case HostServiceFailOverZoneProcedure:
+			hostServiceFailOverZoneHandler.ServeHTTP(w, r)
+		case HostServiceEvacuateProcedure:
+			hostServiceEvacuateHandler.ServeHTTP(w, r)
+		case HostServiceFailBackProcedure:
+			hostServiceFailBackHandler.ServeHTTP(w, r)
+		case HostServiceRebalanceProcedure:
+			hostServiceRebalanceHandler.ServeHTTP(w, r)
 		case HostServiceReplaceHostProcedure:
 			hostServiceReplaceHostHandler.ServeHTTP(w, r)
 		case HostServiceRemoveHostProcedure:
@@ -476,6 +631,8 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 			hostServiceListPoolsHandler.ServeHTTP(w, r)
 		case HostServiceListAvailabilityZonesProcedure:
 			hostServiceListAvailabilityZonesHandler.ServeHTTP(w, r)
+		case HostServiceListZonesProcedure:
+			hostServiceListZonesHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -513,6 +670,22 @@ func (UnimplementedHostServiceHandler) FailOverHost(context.Context, *v1.FailOve
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.FailOverHost is not implemented"))
 }
 
+func (UnimplementedHostServiceHandler) FailOverZone(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.FailOverZone is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) Evacuate(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.Evacuate is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) FailBack(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.FailBack is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) Rebalance(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.Rebalance is not implemented"))
+}
+
 func (UnimplementedHostServiceHandler) ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.ReplaceHost is not implemented"))
 }
@@ -527,6 +700,10 @@ func (UnimplementedHostServiceHandler) ListPools(context.Context, *v1.ListPoolsR
 
 func (UnimplementedHostServiceHandler) ListAvailabilityZones(context.Context, *v1.ListAvailabilityZonesRequest) (*v1.ListAvailabilityZonesResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.ListAvailabilityZones is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) ListZones(context.Context, *v1.ListZonesRequest) (*v1.ListZonesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.ListZones is not implemented"))
 }
 
 // OperatorServiceClient is a client for the tarn.v1.OperatorService service.

@@ -1,0 +1,209 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/cmd/tarn/command"
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+type hostEvacuate struct {
+	hostArg
+	moveFlags
+}
+
+func (c *hostEvacuate) Run(ctx context.Context, a *app, api *client.Client) error {
+	return c.move(ctx, a, evacuation(api, "host", c.Host), &tarnv1.MoveSharesRequest{HostId: c.Host})
+}
+
+type hostFailback struct {
+	hostArg
+	moveFlags
+}
+
+func (c *hostFailback) Run(ctx context.Context, a *app, api *client.Client) error {
+	return c.move(ctx, a, failback(api, "host", c.Host), &tarnv1.MoveSharesRequest{HostId: c.Host})
+}
+
+type rebalanceCmd struct{ moveFlags }
+
+func (c *rebalanceCmd) Run(ctx context.Context, a *app, api *client.Client) error {
+	return c.move(ctx, a, mover{
+		call: api.Hosts.Rebalance, name: "rebalance", nothing: "the pools are as even as moving a copy can make them",
+		effect: "Each copy is sent to its new pool before the old one is deleted. No active replica moves.",
+	}, &tarnv1.MoveSharesRequest{})
+}
+
+// mover is one of the methods that move many shares, with the texts of its command.
+type mover struct {
+	call func(context.Context, *tarnv1.MoveSharesRequest) (*tarnv1.MoveSharesResponse, error)
+	// name is for the progress. effect describes the moves, and nothing a plan without any.
+	name, effect, nothing string
+	// hosts follows the names of the hosts whose mark changes, and done is printed at the end.
+	hosts, done string
+	// complete is true if the plan has to be empty afterwards.
+	complete bool
+}
+
+const promotionsEffect = "Each share moves by a planned promotion: its writes pause for a moment, and nothing is lost."
+
+func evacuation(api *client.Client, noun, name string) mover {
+	return mover{
+		call: api.Hosts.Evacuate, name: "evacuation of " + name, effect: promotionsEffect, nothing: noun + " " + name + " serves no share", complete: true,
+		hosts: "will get no new replicas, and no spares are made for the copies there",
+		done:  fmt.Sprintf("%s %s is evacuated; `tarn %[1]s failback %[3]s` ends that", noun, name, shellWord(name)),
+	}
+}
+
+func failback(api *client.Client, noun, name string) mover {
+	return mover{
+		call: api.Hosts.FailBack, name: "failback to " + name, effect: promotionsEffect, nothing: "no share is away from " + noun + " " + name, complete: true,
+		hosts: "will no longer be evacuated", done: noun + " " + name + " has all its shares back",
+	}
+}
+
+type moveFlags struct {
+	command.YesFlag
+	DryRun  bool          `help:"Print the plan, and change nothing."`
+	Timeout time.Duration `help:"How long to wait until all have moved." default:"24h"`
+}
+
+var moveView = view[*tarnv1.PlannedMove]{
+	id: func(m *tarnv1.PlannedMove) string { return m.GetMove().GetShareId() },
+	list: []column[*tarnv1.PlannedMove]{
+		{"SHARE", truncated(moveName)},
+		{"PROJECT", (*tarnv1.PlannedMove).GetProjectId},
+		{"FROM", func(m *tarnv1.PlannedMove) string { return m.GetFrom() + " (" + m.GetFromZone() + ")" }},
+		{"TO", func(m *tarnv1.PlannedMove) string {
+			if m.GetTo() == "" {
+				return "stays"
+			}
+			return m.GetTo() + " (" + m.GetToZone() + ")"
+		}},
+		{"NOTE", moveNote},
+	},
+}
+
+func moveName(m *tarnv1.PlannedMove) string {
+	return cmp.Or(m.GetShareName(), m.GetMove().GetShareId())
+}
+
+func moveNote(m *tarnv1.PlannedMove) string {
+	switch {
+	case isBlocked(m):
+		return m.GetDetail()
+	case m.GetSharesZone():
+		return "no other zone has room: two replicas will be in zone " + m.GetToZone()
+	case m.GetState() == tarnv1.MoveState_MOVE_STATE_RUNNING:
+		return "is under way"
+	}
+	return m.GetDetail()
+}
+
+func isBlocked(m *tarnv1.PlannedMove) bool {
+	return m.GetState() == tarnv1.MoveState_MOVE_STATE_BLOCKED
+}
+
+func isPending(m *tarnv1.PlannedMove) bool {
+	return !isBlocked(m) && m.GetState() != tarnv1.MoveState_MOVE_STATE_DONE
+}
+
+// move prints the plan, asks for confirmation, and carries the plan out. It can be repeated.
+func (f *moveFlags) move(ctx context.Context, a *app, m mover, req *tarnv1.MoveSharesRequest) error {
+	plan := func() (*tarnv1.MoveSharesResponse, error) {
+		return m.call(ctx, &tarnv1.MoveSharesRequest{HostId: req.GetHostId(), Zone: req.GetZone(), DryRun: true})
+	}
+	planned, err := plan()
+	if err != nil {
+		return err
+	}
+	moves := planned.GetMoves()
+	if err := m.print(a, planned); err != nil || f.DryRun {
+		return cmp.Or(err, unmoved(moves, "would stay"))
+	}
+	pending := slices.DeleteFunc(slices.Clone(moves), isBlocked)
+	if len(pending)+len(planned.GetHosts()) == 0 {
+		return unmoved(moves, "did not move")
+	}
+	if err := a.Confirm(ctx, f.Yes || len(pending) == 0, "This moves %s.", command.Plural(len(pending), "share")); err != nil {
+		return err
+	}
+	a.SetPending("the moves that have begun go on", "the same command goes on with what is left")
+	if err := a.await(ctx, waitFlags{Timeout: f.Timeout}, m.name, func(ctx context.Context) (progress, error) { return m.advance(ctx, req, pending) }); err != nil {
+		if left := slices.DeleteFunc(slices.Clone(moves), func(m *tarnv1.PlannedMove) bool { return !isPending(m) && !isBlocked(m) }); ctx.Err() == nil {
+			fmt.Fprintf(a.stderr, "not moved yet:\n%s\n", moveLines(left))
+		}
+		return err
+	}
+	if err := unmoved(moves, "did not move"); err != nil || !m.complete {
+		return err
+	}
+	if planned, err = plan(); err != nil {
+		return err
+	}
+	for _, late := range planned.GetMoves() {
+		late.State, late.Detail = tarnv1.MoveState_MOVE_STATE_BLOCKED, "it came after the plan was made"
+	}
+	if err = unmoved(planned.GetMoves(), "did not move"); err == nil {
+		fmt.Fprintln(a.stderr, m.done)
+	}
+	return err
+}
+
+func (m mover) print(a *app, plan *tarnv1.MoveSharesResponse) error {
+	if hosts := plan.GetHosts(); len(hosts) > 0 {
+		fmt.Fprintln(a.stderr, strings.Join(hosts, ", "), m.hosts)
+	}
+	if len(plan.GetMoves()) == 0 {
+		fmt.Fprintln(a.stderr, m.nothing)
+		return moveView.printMachineList(a, nil)
+	}
+	fmt.Fprintln(a.stderr, m.effect)
+	return moveView.printList(a, a.stdout, plan.GetMoves())
+}
+
+// movesPerCall is the limit of MoveSharesRequest.moves.
+const movesPerCall = 256
+
+// advance makes one call for the first moves that are not over, and stores their new states.
+func (m mover) advance(ctx context.Context, req *tarnv1.MoveSharesRequest, all []*tarnv1.PlannedMove) (progress, error) {
+	open := slices.DeleteFunc(slices.Clone(all), func(m *tarnv1.PlannedMove) bool { return !isPending(m) })
+	req.Moves = nil
+	for _, move := range open[:min(len(open), movesPerCall)] {
+		req.Moves = append(req.Moves, move.GetMove())
+	}
+	answer, err := m.call(ctx, req)
+	for i, now := range answer.GetMoves() {
+		open[i].State, open[i].Detail = now.GetState(), now.GetDetail()
+	}
+	open = slices.DeleteFunc(open, func(m *tarnv1.PlannedMove) bool { return !isPending(m) })
+	done := len(all) - len(open) - len(slices.DeleteFunc(slices.Clone(all), func(m *tarnv1.PlannedMove) bool { return !isBlocked(m) }))
+	p := progress{done: len(open) == 0, text: fmt.Sprintf("%d of %s moved", done, command.Plural(len(all), "share")), fraction: float64(done) / float64(max(len(all), 1))}
+	if len(open) > 0 && open[0].GetDetail() != "" {
+		p.figures = "; " + command.Printable(moveName(open[0])+": "+open[0].GetDetail())
+	}
+	return p, err
+}
+
+// unmoved returns an error that names each blocked move, or nil if there is none.
+func unmoved(all []*tarnv1.PlannedMove, verb string) error {
+	blocked := slices.DeleteFunc(slices.Clone(all), func(m *tarnv1.PlannedMove) bool { return !isBlocked(m) })
+	if len(blocked) == 0 {
+		return nil
+	}
+	return fail(exitRefused, "%s %s:\n%s", command.Plural(len(blocked), "share"), verb, moveLines(blocked)).next("do what the lines above say; then repeat the command")
+}
+
+func moveLines(all []*tarnv1.PlannedMove) string {
+	lines := make([]string, len(all))
+	for i, m := range all {
+		lines[i] = "  " + command.Printable(moveName(m)+": "+cmp.Or(m.GetDetail(), enumText(m.GetState())))
+	}
+	return strings.Join(lines, "\n")
+}

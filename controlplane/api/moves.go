@@ -1,0 +1,284 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"tarn/controlplane/gate"
+	"tarn/controlplane/reconcile"
+	"tarn/controlplane/workflow"
+	"tarn/internal/promotion"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+const (
+	moveQueued  = tarnv1.MoveState_MOVE_STATE_QUEUED
+	moveRunning = tarnv1.MoveState_MOVE_STATE_RUNNING
+	moveDone    = tarnv1.MoveState_MOVE_STATE_DONE
+	moveBlocked = tarnv1.MoveState_MOVE_STATE_BLOCKED
+)
+
+// relocation is one request of Evacuate or FailBack.
+type relocation struct {
+	*replicas
+	scope
+	view *raftfsm.View
+	who  gate.Caller
+	// away is true for Evacuate.
+	away bool
+}
+
+// Evacuate implements tarnv1connect.HostServiceHandler.
+func (s *hosts) Evacuate(ctx context.Context, req *tarnv1.MoveSharesRequest) (*tarnv1.MoveSharesResponse, error) {
+	return s.relocate(ctx, req, true)
+}
+
+// FailBack implements tarnv1connect.HostServiceHandler.
+func (s *hosts) FailBack(ctx context.Context, req *tarnv1.MoveSharesRequest) (*tarnv1.MoveSharesResponse, error) {
+	return s.relocate(ctx, req, false)
+}
+
+// readForMoves returns the leader's view, once all nodes can apply the commands of moves.
+func (s *hosts) readForMoves(ctx context.Context) (*raftfsm.View, error) {
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
+	if err != nil {
+		return nil, err
+	}
+	return v, needsVersion(v, raftfsm.Version11)
+}
+
+func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, away bool) (*tarnv1.MoveSharesResponse, error) {
+	v, err := s.readForMoves(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &relocation{replicas: &replicas{s.core}, view: v, who: gate.From(ctx), away: away}
+	if r.scope, err = scopeOf(v, req.GetHostId(), req.GetZone()); err != nil {
+		return nil, err
+	}
+	out := &tarnv1.MoveSharesResponse{}
+	if out.Hosts, err = r.markHosts(ctx, req.GetDryRun()); err != nil {
+		return nil, err
+	}
+	if !req.GetDryRun() {
+		out.Moves, err = r.advance(ctx, req.GetMoves())
+		return out, err
+	}
+	for _, share := range r.shares(v) {
+		if m := r.plan(share); m != nil {
+			out.Moves = append(out.Moves, m)
+		}
+	}
+	return out, nil
+}
+
+// markHosts sets or clears Host.evacuated, and returns the names of the hosts that change. A host that is still down
+// keeps the mark, or its copies would get spares.
+func (r *relocation) markHosts(ctx context.Context, dryRun bool) (names []string, err error) {
+	for _, h := range r.hosts {
+		if h.GetEvacuated() == r.away || !r.away && h.GetState() != tarnv1.HostState_HOST_STATE_UP {
+			continue
+		}
+		if names = append(names, h.GetName()); dryRun {
+			continue
+		}
+		verb := &raftv1.SetHostEvacuated{Id: h.GetId(), Evacuated: r.away}
+		if _, err := r.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_SetHostEvacuated{SetHostEvacuated: verb}}); err != nil {
+			return nil, err
+		}
+		r.placer.forget()
+	}
+	return names, nil
+}
+
+// plan returns the move of a share, or nil if it needs none. The source of a backup serves no clients, and stays.
+func (r *relocation) plan(share *tarnv1.Share) *tarnv1.PlannedMove {
+	owner, _ := r.view.Replica(share.GetFencing().GetOwnerReplicaId())
+	switch home := r.home(r.view, share); {
+	case !r.away && home != nil:
+		return r.planPromotion(share, owner, []*tarnv1.Replica{home})
+	case !r.away || raftfsm.IsBackup(share):
+		return nil
+	case raftfsm.Mirrored(share):
+		return r.planWritable(share)
+	case !r.has(owner):
+		return nil
+	}
+	return r.planPromotion(share, owner, r.refuges(share))
+}
+
+// refuges returns the replicas to which an evacuation may move a share, the best first.
+func (r *relocation) refuges(share *tarnv1.Share) []*tarnv1.Replica {
+	all := slices.DeleteFunc(r.view.ReplicasOfShare(share.GetId()), func(rep *tarnv1.Replica) bool {
+		h, _ := r.view.Host(rep.GetHostId())
+		return r.has(rep) || raftfsm.MayBeAway(rep) || raftfsm.IsGoing(rep) || h.GetEvacuated()
+	})
+	flaws := func(rep *tarnv1.Replica) (n int) {
+		h, _ := r.view.Host(rep.GetHostId())
+		state, _ := r.view.WorstCopy(share, rep)
+		for _, flawed := range []bool{
+			state != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC, !r.Soft.Punctual(h.GetId(), time.Now().Add(-time.Second)),
+			r.view.EndsAddress(share, rep, ""), h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED, raftfsm.IsExtra(rep),
+		} {
+			if n *= 2; flawed {
+				n++
+			}
+		}
+		return n
+	}
+	slices.SortStableFunc(all, func(a, b *tarnv1.Replica) int { return cmp.Compare(flaws(a), flaws(b)) })
+	return all
+}
+
+// planPromotion returns the move to the first of targets that PromoteReplica would accept, or to one that is being promoted.
+func (r *relocation) planPromotion(share *tarnv1.Share, owner *tarnv1.Replica, targets []*tarnv1.Replica) *tarnv1.PlannedMove {
+	op, running := promotion.Running(share.GetFencing())
+	m := reconcile.DescribeMove(r.view, share, owner, nil)
+	m.State, m.Detail = moveBlocked, fmt.Sprintf("it has no copy on a host that stays in service; `tarn replica create %s --wait` makes one", share.GetId())
+	for i, target := range targets {
+		next := reconcile.DescribeMove(r.view, share, owner, target)
+		if target.GetId() == running {
+			next.Move.Id, next.State = op, moveRunning
+			return next
+		}
+		if next.Move.Id, next.Detail = newID(), r.promotionObstacle(r.view, r.who, share, target, &tarnv1.PromoteReplicaRequest{}); next.GetDetail() == "" {
+			return next
+		}
+		if i == 0 {
+			m, next.State = next, moveBlocked
+		}
+	}
+	return m
+}
+
+// planWritable returns a blocked move for a writable share that would stop with the hosts of the scope.
+func (r *relocation) planWritable(share *tarnv1.Share) *tarnv1.PlannedMove {
+	var inside *tarnv1.Replica
+	outside := 0
+	for _, id := range raftfsm.InSlots(share, raftfsm.SlotComplete) {
+		rep, _ := r.view.Replica(id)
+		if h, _ := r.view.Host(rep.GetHostId()); r.has(rep) {
+			inside = rep
+		} else if h.GetState() == tarnv1.HostState_HOST_STATE_UP && !h.GetEvacuated() {
+			outside++
+		}
+	}
+	if inside == nil || outside > 1 {
+		return nil
+	}
+	m := reconcile.DescribeMove(r.view, share, inside, nil)
+	m.State, m.Detail = moveBlocked, "it is writable, and needs two replicas on hosts that stay in service; `tarn host drain` moves a replica"
+	return m
+}
+
+// advance begins the promotions of a plan, and returns the state of each.
+func (r *relocation) advance(ctx context.Context, moves []*tarnv1.Move) ([]*tarnv1.PlannedMove, error) {
+	out, running, served := make([]*tarnv1.PlannedMove, len(moves)), map[string]int{}, r.serving(r.view, r.who)
+	for i, move := range moves {
+		if out[i] = r.stateOf(move, served); out[i].GetState() == moveRunning {
+			running[out[i].GetFrom()]++
+		}
+	}
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(workflow.PromotionsAtOnce)
+	for _, m := range out {
+		if m.GetState() == moveQueued && running[m.GetFrom()] < reconcile.PreparesAtOnce {
+			running[m.GetFrom()]++
+			all.Go(func() error { return r.begin(ctx, m) })
+		}
+	}
+	return out, all.Wait()
+}
+
+func (r *relocation) targetOf(move *tarnv1.Move) *tarnv1.Replica {
+	share, _ := r.view.Share(move.GetShareId())
+	return r.view.Beside(share, &tarnv1.Replica{HostId: move.GetToHostId(), Pool: move.GetToPool()})
+}
+
+// begin starts a promotion with the caller's rights.
+func (r *relocation) begin(ctx context.Context, m *tarnv1.PlannedMove) (err error) {
+	m.State = moveRunning
+	_, err = r.asCaller.Replicas.PromoteReplica(ctx, &tarnv1.PromoteReplicaRequest{Id: r.targetOf(m.GetMove()).GetId(), OpId: m.GetMove().GetId()})
+	if m.Detail, err = workflow.Refusal(err); m.GetDetail() != "" {
+		m.State = moveBlocked
+	}
+	return err
+}
+
+// stateOf compares a move of the plan with the share. It is done when the share is served at its target.
+func (r *relocation) stateOf(move *tarnv1.Move, served func(*tarnv1.Share) *tarnv1.Serving) *tarnv1.PlannedMove {
+	share, exists := r.view.Share(move.GetShareId())
+	from, _ := r.view.Replica(move.GetFromReplicaId())
+	to, f := r.targetOf(move), share.GetFencing()
+	m := reconcile.DescribeMove(r.view, share, from, to)
+	op, _ := promotion.Running(f)
+	begun := slices.ContainsFunc(share.GetPromotions(), func(p *tarnv1.Promotion) bool { return p.GetOpId() == move.GetId() })
+	switch m.Move = move; {
+	case !exists || r.view.Leaves(share):
+		m.State = moveDone
+	case op == move.GetId():
+		m.State, m.Detail = moveRunning, "waits for "+r.waitingFor(r.view, r.who, share, time.Now()).Text
+	case to != nil && f.GetOwnerReplicaId() == to.GetId():
+		switch s := served(share); {
+		case s.GetState() == tarnv1.ServingState_SERVING_STATE_SERVED || share.GetIsSoftDeleted():
+			m.State = moveDone
+		case s.GetState() == tarnv1.ServingState_SERVING_STATE_NOT_SERVED && s.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_NOT_MOUNTED:
+			m.State, m.Detail = moveBlocked, "it has moved, and is not served: "+s.GetReason()
+		default:
+			m.State, m.Detail = moveRunning, s.GetReason()
+		}
+	case begun:
+		m.State, m.Detail = moveBlocked, r.whyCancelled(share, to)
+	case to == nil || f.GetOwnerReplicaId() != from.GetId():
+		m.State, m.Detail = moveBlocked, "its replicas have changed since the plan was made"
+	}
+	return m
+}
+
+// whyCancelled returns the newest user message about the target of a promotion that has ended without a change.
+func (r *relocation) whyCancelled(share *tarnv1.Share, target *tarnv1.Replica) string {
+	began := share.GetPromotions()[len(share.GetPromotions())-1].GetSteps()
+	text, newest := "its promotion was cancelled", time.Time{}
+	if len(began) > 0 {
+		newest = began[0].GetStartedAt().AsTime()
+	}
+	for m := range r.view.MessagesOfProject(share.GetProjectId()) {
+		if at := m.GetCreatedAt().AsTime(); m.GetResourceId() == target.GetId() && !at.Before(newest) {
+			text, newest = m.GetUserMessage(), at
+		}
+	}
+	return text
+}
+
+// Rebalance implements tarnv1connect.HostServiceHandler.
+func (s *hosts) Rebalance(ctx context.Context, req *tarnv1.MoveSharesRequest) (*tarnv1.MoveSharesResponse, error) {
+	v, err := s.readForMoves(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out, balancer := &tarnv1.MoveSharesResponse{}, reconcile.NewBalancer(s.Policy, v, s.lazyReports()(), newID)
+	if req.GetDryRun() {
+		out.Moves = balancer.Plan()
+	}
+	for _, move := range req.GetMoves() {
+		m, cmd := balancer.Advance(move)
+		if m.Move, out.Moves = move, append(out.Moves, m); cmd == nil {
+			continue
+		}
+		_, err := s.propose(ctx, cmd)
+		if refusal, ok := errors.AsType[*raftfsm.Error](err); ok {
+			m.State, m.Detail = moveBlocked, refusal.Message
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,259 @@
+package reconcile
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// fleet is a world whose every step of placement is compared with the promise. It judges by the hosts' true state, and
+// shares no code with the planner.
+type fleet struct {
+	*world
+	// promise is the number of replicas of each share, and zones in how many zones it began.
+	promise, zones map[string]int
+	// diedAt is when each host that is away was cut off or lost its pool.
+	diedAt map[string]time.Time
+}
+
+// TestRandomFleet lets hosts die, return, drain, be replaced and fill up, and leaders change.
+func TestRandomFleet(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		hosts := rapid.SampledFrom([]string{"a a2 b b2 c c2", "a a2 b c", "a a2 a3 b", "a a2 a3"}).Draw(t, "hosts")
+		f := newFleet(t, hosts)
+		for range rapid.IntRange(1, 14).Draw(t, "steps") {
+			f.disturb(t, strings.Fields(hosts))
+			f.run(rapid.SampledFrom([]time.Duration{tick, 2 * tick, 3 * tick, 20 * time.Second, 150 * time.Second}).Draw(t, "pause"))
+			f.checkQuota()
+		}
+		f.rest()
+		for name, h := range f.hosts {
+			h.cut, h.health, h.full = false, "ONLINE", false
+			delete(f.diedAt, name)
+			f.setAdmin(name, enabled)
+		}
+		f.rest()
+		for id := range f.promise {
+			if short := f.shortfall(id); strings.HasPrefix(id, "kept") && short != (Shortfall{}) && (short.Zone == "" || f.zones[id] == f.promise[id]) {
+				t.Fatalf("all is well, and %s on %q has %+v", id, f.placement(id), short)
+			}
+		}
+	})
+}
+
+func newFleet(t *rapid.T, hosts string) *fleet {
+	f := &fleet{world: zoneWorld(t, hosts), promise: map[string]int{"kept": 2, "kept-too": 2, "kept-thrice": 3, "by-hand": 2}, zones: map[string]int{}, diedAt: map[string]time.Time{}}
+	names := strings.Fields(hosts)
+	f.policy.DrainPause = 15 * time.Second
+	for _, id := range []string{"kept", "kept-too", "kept-thrice"} {
+		f.addKept(id, rapid.SampledFrom(names).Draw(t, id), f.promise[id])
+	}
+	f.addShare("by-hand", "a", "dr", 10*time.Second)
+	f.run(2 * time.Second)
+	f.addReplica("by-hand", rapid.SampledFrom(names[1:]).Draw(t, "copy"))
+	f.run(70 * time.Second)
+	for id := range f.promise {
+		f.zones[id] = countDistinct(f.living(id))
+	}
+	f.audit = f.checkStep
+	return f
+}
+
+func (f *fleet) disturb(t *rapid.T, names []string) {
+	name := rapid.SampledFrom(names).Draw(t, "host")
+	h := f.hosts[name]
+	dies := func(name string) {
+		if _, dead := f.diedAt[name]; !dead {
+			f.diedAt[name] = f.now
+		}
+	}
+	switch rapid.SampledFrom([]string{"die", "die", "zone", "pool", "return", "return", "drain", "replace", "enable", "disable", "fill", "leader", "failover", "write", "history", "rebalance"}).Draw(t, "event") {
+	case "die":
+		dies(name)
+		h.cut = true
+	case "zone":
+		for _, other := range names {
+			if other[0] == name[0] {
+				dies(other)
+				f.hosts[other].cut = true
+			}
+		}
+	case "pool":
+		dies(name)
+		h.health = "SUSPENDED"
+	case "return":
+		h.cut, h.health = false, "ONLINE"
+		delete(f.diedAt, name)
+	case "drain":
+		f.must(replacement(name, nil))
+	case "replace":
+		if to := rapid.SampledFrom(names).Draw(t, "to"); to != name {
+			f.must(replacement(name, &tarnv1.DrainTarget{HostId: to, Force: h.cut}))
+		}
+	case "enable":
+		f.setAdmin(name, enabled)
+	case "disable":
+		f.setAdmin(name, disabled)
+	case "fill":
+		h.full = !h.full
+	case "leader":
+		f.lead()
+	case "failover":
+		for _, s := range ForeseeHost(f.policy, f.fsm.View(), f.soft.Snapshot(f.now, f.leases), name).Shares {
+			if h.cut && s.Target != nil && s.OpID == "" {
+				f.promote(s.Share.GetId(), s.Target.GetHostId(), f.id(), tarnv1.PromotionMode_PROMOTION_MODE_FORCED, 0)
+			}
+		}
+	case "write":
+		for _, r := range h.data {
+			r.dirty = r.role == tarnv1.Role_ROLE_ACTIVE && h.leased()
+		}
+	case "history":
+		if r := h.data[f.replicaOn("kept", name).GetId()]; r != nil && r.head() != 0 && !f.dead(name, 0) {
+			r.sole = append(r.sole, f.newGUID())
+		}
+	case "rebalance":
+		f.rebalance()
+	}
+}
+
+// noticed is how long the leader may take to notice a death.
+const noticed = 7 * time.Second
+
+func (f *fleet) dead(host string, atLeast time.Duration) bool {
+	at, is := f.diedAt[host]
+	return is && f.now.Sub(at) >= atLeast
+}
+
+// living returns the zones of the replicas that are active or in sync, on hosts that the leader may take for alive.
+func (f *fleet) living(share string, except ...string) (zones []string) {
+	for _, r := range f.fsm.View().ReplicasOfShare(share) {
+		data := f.hosts[r.GetHostId()].data[r.GetId()]
+		if data != nil && data.head() != 0 && !f.dead(r.GetHostId(), noticed) && !raftfsm.IsGoing(r) && !slices.Contains(except, r.GetId()) &&
+			r.GetReplicaState() <= tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+			zones = append(zones, r.GetAvailabilityZone())
+		}
+	}
+	return zones
+}
+
+func countDistinct(all []string) int { return len(slices.Compact(slices.Sorted(slices.Values(all)))) }
+
+func (f *fleet) admin(host string) tarnv1.HostAdminState {
+	h, _ := f.fsm.View().Host(host)
+	return h.GetAdminState()
+}
+
+func (f *fleet) checkStep(cmd *raftv1.Command) {
+	view := f.fsm.View()
+	if r, _ := view.Replica(cmd.GetDeleteReplica().GetId()); r != nil && !raftfsm.IsGoing(r) {
+		f.checkDeletion(r, cmd.GetDeleteReplica().GetForce())
+	}
+	if r := cmd.GetCreateReplica().GetReplica(); r != nil {
+		f.checkCreation(r)
+	}
+	if c := cmd.GetPromoteReplica(); c != nil && !c.GetLastResort() {
+		r, _ := view.Replica(c.GetId())
+		if owner := f.ownerOf(r.GetShareId()); f.admin(owner) != tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {
+			f.t.Fatalf("%s is promoted, and %s is not drained", r.GetId(), owner)
+		}
+	}
+}
+
+func (f *fleet) checkDeletion(r *tarnv1.Replica, force bool) {
+	id := r.GetShareId()
+	before, after := len(f.living(id)), len(f.living(id, r.GetId()))
+	rows := len(slices.DeleteFunc(f.fsm.View().ReplicasOfShare(id), raftfsm.IsGoing))
+	if after < min(before, f.promise[id]) || rows <= f.promise[id] {
+		f.t.Fatalf("deleting %s on %s leaves %d living replicas of %d, of %q", r.GetId(), r.GetHostId(), after, before, f.placement(id))
+	}
+	if data := f.hosts[r.GetHostId()].data[r.GetId()]; data != nil && len(data.sole) > 0 && !force && !f.dead(r.GetHostId(), 0) {
+		f.t.Fatalf("deleting %s on %s loses the states %v of %q", r.GetId(), r.GetHostId(), data.sole, f.placement(id))
+	}
+}
+
+func (f *fleet) checkCreation(r *tarnv1.Replica) {
+	view, id := f.fsm.View(), r.GetShareId()
+	if f.admin(r.GetHostId()) != enabled || f.hosts[r.GetHostId()].full && !f.dead(r.GetHostId(), 0) && f.soft.Snapshot(f.now, nil).Hosts[r.GetHostId()] != nil {
+		f.t.Fatalf("%s gets a replica on %s, which is full or not enabled", id, r.GetHostId())
+	}
+	if !raftfsm.IsExtra(r) || len(r.GetMetadata()) > 0 {
+		return
+	}
+	silent := 0
+	for name, h := range f.hosts {
+		if h.cut && f.dead(name, noticed) && f.now.Sub(h.heardAt) > noticed {
+			silent++
+		}
+	}
+	lost, _ := view.Replica(r.GetSpareFor())
+	early := r.GetMovesFrom() == "" && !f.dead(lost.GetHostId(), 2*time.Minute) && !slices.ContainsFunc(view.ReplicasOfShare(id), raftfsm.IsExtra)
+	if 2*silent > len(f.hosts) || early || id == "by-hand" || r.GetMovesFrom() == "" && f.admin(lost.GetHostId()) != enabled {
+		f.t.Fatalf("%s on %q gets %v, with %d silent hosts", id, f.placement(id), r, silent)
+	}
+	filling := map[string]int{}
+	for other := range view.Replicas() {
+		if owner := f.ownerOf(other.GetShareId()); raftfsm.IsExtra(other) && other.GetLaunchedAt() == nil && !f.dead(other.GetHostId(), 0) && !f.dead(owner, 0) {
+			filling[other.GetHostId()]++
+			filling[owner]++
+		}
+	}
+	if max(filling[r.GetHostId()], filling[f.ownerOf(id)]) >= repairsAtOnce {
+		f.t.Fatalf("%v is a third repair: %v", r, filling)
+	}
+}
+
+// checkQuota: the project is charged for the replicas that are not extra.
+func (f *fleet) checkQuota() {
+	want := int64(0)
+	for r := range f.fsm.View().Replicas() {
+		if !raftfsm.IsExtra(r) {
+			want++
+		}
+	}
+	if got := f.fsm.View().Usage("p", "", "")[raftfsm.QuotaShareReplicas]; got != want {
+		f.t.Fatalf("%d replicas count for the quota, want %d", got, want)
+	}
+}
+
+// rest waits until nothing moves any more. Then each share has its promise, or there is a reason.
+func (f *fleet) rest() {
+	f.run(3 * time.Minute) // a spare comes or goes after two
+	before := len(f.log)
+	f.run(30 * time.Second)
+	for _, cmd := range f.log[before:] {
+		if cmd.GetTransitions() == nil {
+			f.t.Fatalf("the leader does not come to rest: %v", cmd)
+		}
+	}
+	for id, promise := range f.promise {
+		share, _ := f.fsm.View().Share(id)
+		living, short := f.living(id), f.shortfall(id)
+		if !MayBeWritten(share) || f.dead(f.ownerOf(id), 0) {
+			continue // it is not served, which is a problem
+		}
+		// Without a spare, the problem is that of the copy's host.
+		excused := slices.ContainsFunc(f.fsm.View().ReplicasOfShare(id), func(r *tarnv1.Replica) bool {
+			return f.dead(r.GetHostId(), 0) && (id == "by-hand" || f.admin(r.GetHostId()) != enabled)
+		})
+		if len(living) < promise && short.Missing == nil && !excused {
+			f.t.Fatalf("%s on %q has %d living replicas, and no reason", id, f.placement(id), len(living))
+		}
+		if len(living) >= promise && countDistinct(living) < f.zones[id] && short.Zone == "" && !excused {
+			f.t.Fatalf("%s on %q is in the zones %v, and that is no problem", id, f.placement(id), living)
+		}
+	}
+	for name := range f.hosts {
+		h, _ := f.fsm.View().Host(name)
+		if n := len(slices.Collect(f.fsm.View().ReplicasOnHost(name))); draining(h) && len(DrainBlockers(f.policy, f.fsm.View(), f.soft.Snapshot(f.now, f.leases), name)) != n {
+			f.t.Fatalf("the drain of %s does not say why its %d replicas stay", name, n)
+		}
+	}
+}

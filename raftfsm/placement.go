@@ -1,0 +1,125 @@
+package raftfsm
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// The leader adds a spare while a copy is lost, and a second copy while it moves one. Such an extra replica is tarn's
+// own choice, so it counts for no quota and keeps no share from being deleted.
+
+// IsExtra reports whether a replica is a spare, or the new copy of a move that is not complete.
+func IsExtra(r *tarnv1.Replica) bool { return r.GetSpareFor() != "" || r.GetMovesFrom() != "" }
+
+// usesPlacement reports whether a command needs Version11.
+func usesPlacement(cmd *raftv1.Command) bool {
+	r := cmd.GetCreateReplica().GetReplica()
+	return IsExtra(r) || r.GetWantedZones() != 0 || r.GetDisplacedInEpoch() != 0 ||
+		cmd.GetCreateShare().GetShare().GetExtraSpecs()[extraspec.RepairAfterKey] != "" ||
+		cmd.GetSetShareSpecs().GetPromise().GetExtraSpecs()[extraspec.RepairAfterKey] != "" ||
+		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[extraspec.RepairAfterKey] != "" ||
+		slices.ContainsFunc(cmd.GetTransitions().GetShares(), func(t *raftv1.ShareTransition) bool { return t.GetVoidLossEpoch() != 0 })
+}
+
+// charged returns the number of a share's replicas that count for its quota.
+func (s *state) charged(shareID string) (n int64) {
+	for r := range s.replicasOf(shareID) {
+		n += charge(r)
+	}
+	return n
+}
+
+func charge(r *tarnv1.Replica) int64 {
+	if IsExtra(r) {
+		return 0
+	}
+	return 1
+}
+
+// checkMove refuses the new copy of a move if the old one has gone, has become active, or is being moved already.
+func (tx *txn) checkMove(s *tarnv1.Share, asked *tarnv1.Replica) *Error {
+	from := asked.GetMovesFrom()
+	if from == "" {
+		return nil
+	}
+	old, _ := tx.s.Replica(from)
+	moving := slices.ContainsFunc(tx.s.ReplicasOfShare(s.GetId()), func(r *tarnv1.Replica) bool { return r.GetMovesFrom() == from && !IsGoing(r) })
+	if old.GetShareId() != s.GetId() || IsGoing(old) || moving || from == s.GetFencing().GetOwnerReplicaId() {
+		return refuse(Aborted, "moves_from", "replica %s has changed since its move was planned", from)
+	}
+	return nil
+}
+
+// CheckPlace returns the refusal that a further replica of a share would get for the name of its dataset, or nil.
+func (v *View) CheckPlace(s *tarnv1.Share, h *tarnv1.Host, pool string) *Error {
+	tx, asked := &txn{s: v.state}, &tarnv1.Replica{Pool: pool}
+	if err := tx.checkPlace(asked, s, h); err != nil {
+		return err
+	}
+	return tx.checkTree(asked, s, h)
+}
+
+// settleExtras runs when the replica gone has been removed. It ends the move from that one, and makes a spare an
+// ordinary replica if the share has too few of those.
+func (tx *txn) settleExtras(s *tarnv1.Share, gone *tarnv1.Replica) {
+	ordinary := 0
+	var spare *tarnv1.Replica
+	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
+		if r.GetMovesFrom() == gone.GetId() {
+			next := proto.CloneOf(r)
+			next.MovesFrom = ""
+			r = tx.saveReplica(r, next)
+		}
+		switch {
+		case MayBeAway(r) || IsGoing(r):
+		case !IsExtra(r):
+			ordinary++
+		case r.GetSpareFor() == gone.GetId(), r.GetSpareFor() != "" && spare == nil:
+			spare = r
+		}
+	}
+	if spare != nil && ordinary < max(WantedReplicas(s), 1) {
+		next := proto.CloneOf(spare)
+		next.SpareFor = ""
+		tx.saveReplica(spare, next)
+	}
+}
+
+// noteDisplacement keeps track of the replicas to which a share may fail back. It runs before the share's promotion
+// ends. A share that returns forgets the later stops on its way, and one that a person moves elsewhere forgets all.
+func (tx *txn) noteDisplacement(s *tarnv1.Share) {
+	if tx.s.minVersion < Version11 || IsMember(s) {
+		return
+	}
+	f := s.GetFencing()
+	former, _ := tx.owner(s)
+	host, _ := tx.s.Host(former.GetHostId())
+	target, _ := tx.s.Replica(f.GetTargetReplicaId())
+	returns := target.GetDisplacedInEpoch() > 0
+	displaced := f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED || f.GetConsent() != nil || host.GetEvacuated()
+	chosen := !returns && !displaced && host.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
+	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
+		next := proto.CloneOf(r)
+		if chosen || returns && r.GetDisplacedInEpoch() >= target.GetDisplacedInEpoch() {
+			next.DisplacedInEpoch = 0
+		} else if displaced && !returns && r.GetId() == former.GetId() {
+			next.DisplacedInEpoch = f.GetEpoch()
+		}
+		tx.saveReplica(r, next)
+	}
+}
+
+func (tx *txn) setHostEvacuated(c *raftv1.SetHostEvacuated) (*tarnv1.Host, *Error) {
+	old, ok := tx.s.Host(c.GetId())
+	if !ok {
+		return nil, missing("id", "host", c.GetId())
+	}
+	next := proto.CloneOf(old)
+	next.Evacuated = c.GetEvacuated()
+	return tx.saveHost(old, next), nil
+}
