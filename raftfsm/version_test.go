@@ -119,6 +119,24 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 	}
 }
 
+func TestPlacementNeedsVersion11(t *testing.T) {
+	repair := map[string]string{"tarn:repair_after": "never"}
+	for name, verb := range map[string]any{
+		"spare":             &raftv1.CreateReplica{Replica: &tarnv1.Replica{SpareFor: "r"}},
+		"move":              &raftv1.CreateReplica{Replica: &tarnv1.Replica{MovesFrom: "r"}},
+		"shared zone":       &raftv1.CreateReplica{Replica: &tarnv1.Replica{WantedZones: 2}},
+		"heir of a home":    &raftv1.CreateReplica{Replica: &tarnv1.Replica{DisplacedInEpoch: 1}},
+		"repair of a share": &raftv1.CreateShare{Share: &tarnv1.Share{ExtraSpecs: repair}},
+		"repair from now":   &raftv1.SetShareSpecs{Promise: &tarnv1.Share{ExtraSpecs: repair}},
+		"repair of a type":  &raftv1.PutShareType{ShareType: &tarnv1.ShareType{ExtraSpecs: repair}},
+		"no loss":           &raftv1.Transitions{Shares: []*raftv1.ShareTransition{{VoidLossEpoch: 2}}},
+	} {
+		if got := VersionOf(wrap(t, verb)); got != Version11 {
+			t.Errorf("%s: version %d, want 11", name, got)
+		}
+	}
+}
+
 func TestVersionRisesAndStays(t *testing.T) {
 	n := newNode(t)
 	n.do(&raftv1.InitCluster{ClusterId: "c"})

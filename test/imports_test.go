@@ -34,7 +34,7 @@ var arrows = map[string][]string{
 	"controlplane/web":        {"controlplane/client", "controlplane/problem", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/keystone":   {},                                                               // it asks another service, and knows nothing of this one
 	"controlplane/policy":     {},
-	"controlplane/problem":    {"controlplane/assignment", "controlplane/gate", "controlplane/observe", "controlplane/policy", "controlplane/reconcile", "raftfsm", "proto/tarn/v1"},
+	"controlplane/problem":    {"controlplane/assignment", "controlplane/gate", "controlplane/observe", "controlplane/policy", "controlplane/reconcile", "controlplane/schedule", "raftfsm", "proto/tarn/v1"},
 	"controlplane/audit":      {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/assignment": {"raftfsm", "proto/tarn/v1", "controlplane/schedule"},
 	"controlplane/backup":     {"raftfsm", "proto/tarn/v1"},

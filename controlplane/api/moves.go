@@ -152,6 +152,9 @@ func (r *relocation) planPromotion(share *tarnv1.Share, owner *tarnv1.Replica, t
 		if next.Move.Id, next.Detail = newID(), r.promotionObstacle(r.view, r.who, share, target, &tarnv1.PromoteReplicaRequest{}); next.GetDetail() == "" {
 			return next
 		}
+		if h, _ := r.view.Host(target.GetHostId()); h.GetState() != tarnv1.HostState_HOST_STATE_UP {
+			next.Detail = "host " + h.GetName() + " is down; start it"
+		}
 		if i == 0 {
 			m, next.State = next, moveBlocked
 		}

@@ -308,7 +308,7 @@ func TestFailoverIsAnnouncedOnceWithItsLoss(t *testing.T) {
 		stop = w.lead()
 		got := w.after(time.Minute, "mail")
 		if len(got) != 1 || !strings.Contains(got[0].GetSubject(), "share docs failed over to ") ||
-			!strings.Contains(got[0].GetFailovers()[0].GetText(), "writes after 1970-01-01T01:00:00Z are lost") {
+			!strings.Contains(got[0].GetFailovers()[0].GetText(), "writes after 1970-01-01T01:00:00Z may be lost") {
 			t.Errorf("got %v", got)
 		}
 		stop()

@@ -36,10 +36,13 @@ func HostsByZone(v *raftfsm.View) map[string][]*tarnv1.Host {
 	return zones
 }
 
-// findLostZones notes the zones in which a host is down and no other reports. A zone of one host has that host's
+// findLostZones notes the zones in which a host is down or unreachable, and none reports. A zone of one host has that host's
 // problems, and the only zone of a cluster has nowhere to fail over to.
 func (t *tally) findLostZones() {
-	down := func(h *tarnv1.Host) bool { return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN }
+	down := func(h *tarnv1.Host) bool {
+		seen, heard := t.Soft.Host(h.GetId())
+		return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN || heard && !seen.Unreachable.IsZero()
+	}
 	reports := func(h *tarnv1.Host) bool {
 		return !down(h) && (!t.Leads || t.Soft.Punctual(h.GetId(), t.now.Add(-time.Second)))
 	}
