@@ -87,22 +87,13 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 		if delete(t.recovering, id); group.GetRecovering() {
 			t.recovering[id] = true
 		}
-		return t.furnish(ctx, group, all)
+		return errors.Join(t.furnish(ctx, group, all), t.lookBack(ctx, group, all))
 	}
 	if worker == nil || group.GetGroupReverting() || !report.GetWritable() && report.GetDemoteAck() == nil {
 		return nil
 	}
-	in := t.input(cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree())
-	in.Backup = inventory.AssignedKind(group) != ""
-	state := []string{fmt.Sprintf("%p %d %s %s", worker, report.GetObservedEpoch(), report.GetDemoteAck().GetOpId(), group.GetPreparingOpId())}
-	for _, as := range all {
-		if as.GetGroupId() == group.GetGroupId() && as.GetMemberName() != "" && as.GetPool() == group.GetPool() {
-			in.Members[as.GetReplicaId()] = tree.Member{Assignment: as, Lost: t.isLost(as.GetReplicaId())}
-			state = append(state, fmt.Sprint(as.GetReplicaId(), as.GetMemberName(), as.GetDataset(), as.GetRole() == tarnv1.Role_ROLE_RELEASING))
-		}
-	}
-	slices.Sort(state)
-	begun, now := time.Now(), strings.Join(state, " ")
+	in, members := t.inputOf(group, all)
+	begun, now := time.Now(), fmt.Sprintf("%p %d %s %s %s", worker, report.GetObservedEpoch(), report.GetDemoteAck().GetOpId(), group.GetPreparingOpId(), members)
 	if last := t.last[id]; last.state == now && begun.Before(last.due) {
 		return nil
 	}
@@ -129,6 +120,40 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	err = t.spare(ctx, group, uncopied) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
 	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
+}
+
+// inputOf returns the input for a survey of a group, and a text that changes with its members.
+func (t *trees) inputOf(group *tarnv1.Assignment, all []*tarnv1.Assignment) (tree.Input, string) {
+	in := t.input(cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree())
+	in.Backup = inventory.AssignedKind(group) != ""
+	var state []string
+	for _, as := range all {
+		if as.GetGroupId() == group.GetGroupId() && as.GetMemberName() != "" && as.GetPool() == group.GetPool() {
+			in.Members[as.GetReplicaId()] = tree.Member{Assignment: as, Lost: t.isLost(as.GetReplicaId())}
+			state = append(state, fmt.Sprint(as.GetReplicaId(), as.GetMemberName(), as.GetDataset(), as.GetRole() == tarnv1.Role_ROLE_RELEASING))
+		}
+	}
+	slices.Sort(state)
+	return in, strings.Join(state, " ")
+}
+
+// lookBack surveys the tree of a former owner once. A dataset in it that is no member has data that no replica has.
+func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
+	id, worker := group.GetReplicaId(), t.workers.worker(group.GetReplicaId())
+	if worker == nil || group.GetRole() != tarnv1.Role_ROLE_SECONDARY || arrival(group) == nil {
+		return nil
+	}
+	in, members := t.inputOf(group, all)
+	now := fmt.Sprintf("%p %d %s", worker, group.GetEpoch(), members)
+	if t.last[id].state == now {
+		return nil
+	}
+	survey, _, err := t.survey(ctx, in, false)
+	if err == nil {
+		t.last[id] = lastSurvey{state: now}
+		worker.SeeOnlyMembers(survey.GetFoundCount() == 0 && len(survey.GetObstacles()) == 0, group.GetEpoch())
+	}
+	return err
 }
 
 // arrival returns the entry of the lineage since which a replica has been the owner.

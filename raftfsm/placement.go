@@ -65,7 +65,7 @@ func (v *View) CheckPlace(s *tarnv1.Share, h *tarnv1.Host, pool string) *Error {
 }
 
 // settleExtras runs when the replica gone has been removed. It ends the move from that one, and makes a spare an
-// ordinary replica if the share has too few of those.
+// ordinary replica if the share has too few of those. Without tarn:replicas it is to have as many as before.
 func (tx *txn) settleExtras(s *tarnv1.Share, gone *tarnv1.Replica) {
 	ordinary := 0
 	var spare *tarnv1.Replica
@@ -83,7 +83,7 @@ func (tx *txn) settleExtras(s *tarnv1.Share, gone *tarnv1.Replica) {
 			spare = r
 		}
 	}
-	if spare != nil && ordinary < max(WantedReplicas(s), 1) {
+	if spare != nil && (ordinary < max(WantedReplicas(s), 1) || WantedReplicas(s) == 0 && spare.GetSpareFor() == gone.GetId() && !IsExtra(gone)) {
 		next := proto.CloneOf(spare)
 		next.SpareFor = ""
 		tx.saveReplica(spare, next)

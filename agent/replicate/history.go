@@ -111,9 +111,9 @@ func makerOf(name string) tarnv1.StateMaker {
 // extent summarizes the dataset's history for the report.
 func (s *state) extent(now time.Time) *tarnv1.HistoryExtent {
 	states := statesOf(s.f.versions, s.lastState(), s.a.GetRole())
-	e := &tarnv1.HistoryExtent{Bytes: s.f.ds.SnapshotsUsed, States: int32(len(states))}
+	e := &tarnv1.HistoryExtent{Bytes: s.f.ds.SnapshotsUsed, States: int32(len(states)), ReceivedWhole: s.f.ds.Local(naming.MarkWas) == ""}
 	if s.a.GetListStates() {
-		e.List = &tarnv1.StateList{Adopted: s.f.ds.Local(naming.MarkWas) != ""}
+		e.List = &tarnv1.StateList{}
 	}
 	if len(states) == 0 {
 		return e

@@ -64,7 +64,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && (served || w.s.isSource() && !w.s.unclaimed())
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
 	r.History.WaitingStates = int32(w.upkeep.waiting)
-	r.Rejoined = f.received.Lasting() && !f.received.Unbroken()
+	r.Rejoined = f.received.Lasting() && !f.received.Unbroken() && (w.s.a.GetTree() == nil || w.onlyMembersIn.Load() == w.s.a.GetEpoch())
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(n.Creation)
 	}

@@ -74,6 +74,15 @@ func (w *Worker) SeeTree(survey *tarnv1.TreeSurvey, epoch uint64, preparing stri
 	w.poke()
 }
 
+// SeeOnlyMembers tells the worker of a group's copy whether all datasets of its tree were members or excluded in an epoch.
+func (w *Worker) SeeOnlyMembers(only bool, epoch uint64) {
+	if !only {
+		epoch = 0
+	}
+	w.onlyMembersIn.Store(epoch)
+	w.poke()
+}
+
 // cancelTime is how long the leader gets to cancel a promotion after a survey has found a change of the tree.
 const cancelTime = 10 * time.Second
 

@@ -157,6 +157,8 @@ type Worker struct {
 	pruner  *retention.Pruner
 	catalog catalog.Catalog
 	tree    atomic.Pointer[surveyed]
+	// onlyMembersIn is the epoch in which a former owner's tree had no dataset that is left out of the group.
+	onlyMembersIn atomic.Uint64
 	// unbound means that the replica's systemd target is known to have stopped.
 	unbound atomic.Bool
 

@@ -17,6 +17,7 @@ import (
 	"tarn/controlplane/schedule"
 	"tarn/controlplane/workflow"
 	"tarn/internal/extraspec"
+	"tarn/internal/nearest"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -32,7 +33,11 @@ func hostByRef(v *raftfsm.View, ref string) (*tarnv1.Host, error) {
 	if h, ok := v.HostByName(ref); ok {
 		return h, nil
 	}
-	return nil, gate.NotFound("host", ref)
+	var names []string
+	for h := range v.Hosts() {
+		names = append(names, h.GetName())
+	}
+	return nil, &raftfsm.Error{Code: raftfsm.NotFound, Message: fmt.Sprintf("host %q does not exist%s", ref, nearest.Question(ref, names))}
 }
 
 // lazyReports returns a function that takes a snapshot of all hosts' reports on its first call. The

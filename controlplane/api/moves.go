@@ -65,7 +65,7 @@ func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, awa
 		return nil, err
 	}
 	out := &tarnv1.MoveSharesResponse{}
-	if out.Hosts, err = r.markHosts(ctx, req.GetDryRun()); err != nil {
+	if out.Hosts, out.StillEvacuated, err = r.markHosts(ctx, req.GetDryRun()); err != nil {
 		return nil, err
 	}
 	if !req.GetDryRun() {
@@ -80,11 +80,15 @@ func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, awa
 	return out, nil
 }
 
-// markHosts sets or clears Host.evacuated, and returns the names of the hosts that change. A host that is still down
-// keeps the mark, or its copies would get spares.
-func (r *relocation) markHosts(ctx context.Context, dryRun bool) (names []string, err error) {
+// markHosts sets or clears Host.evacuated. It returns the names of the hosts that change, and of those that keep the
+// mark: one that is down would get spares without it, and a share that is still leaving would never return.
+func (r *relocation) markHosts(ctx context.Context, dryRun bool) (names, kept []string, err error) {
 	for _, h := range r.hosts {
-		if h.GetEvacuated() == r.away || !r.away && h.GetState() != tarnv1.HostState_HOST_STATE_UP {
+		if h.GetEvacuated() == r.away {
+			continue
+		}
+		if !r.away && (h.GetState() != tarnv1.HostState_HOST_STATE_UP || slices.ContainsFunc(scope{hosts: []*tarnv1.Host{h}}.shares(r.view), r.isLeaving)) {
+			kept = append(kept, h.GetName())
 			continue
 		}
 		if names = append(names, h.GetName()); dryRun {
@@ -92,11 +96,19 @@ func (r *relocation) markHosts(ctx context.Context, dryRun bool) (names []string
 		}
 		verb := &raftv1.SetHostEvacuated{Id: h.GetId(), Evacuated: r.away}
 		if _, err := r.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_SetHostEvacuated{SetHostEvacuated: verb}}); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		r.placer.forget()
 	}
-	return names, nil
+	return names, kept, nil
+}
+
+// isLeaving reports whether a promotion is moving a share from an evacuated host of the scope.
+func (r *relocation) isLeaving(share *tarnv1.Share) bool {
+	owner, _ := r.view.Replica(share.GetFencing().GetOwnerReplicaId())
+	host, _ := r.view.Host(owner.GetHostId())
+	_, target := promotion.Running(share.GetFencing())
+	return target != "" && host.GetEvacuated() && r.has(owner)
 }
 
 // plan returns the move of a share, or nil if it needs none. The source of a backup serves no clients, and stays.
@@ -105,6 +117,10 @@ func (r *relocation) plan(share *tarnv1.Share) *tarnv1.PlannedMove {
 	switch home := r.home(r.view, share); {
 	case !r.away && home != nil:
 		return r.planPromotion(share, owner, []*tarnv1.Replica{home})
+	case !r.away && r.isLeaving(share):
+		m := reconcile.DescribeMove(r.view, share, owner, nil)
+		m.State, m.Detail = moveBlocked, "the evacuation is still moving it away: wait, or `tarn replica cancel-promotion "+share.GetId()+"`"
+		return m
 	case !r.away || raftfsm.IsBackup(share):
 		return nil
 	case raftfsm.Mirrored(share):
@@ -142,7 +158,11 @@ func (r *relocation) refuges(share *tarnv1.Share) []*tarnv1.Replica {
 func (r *relocation) planPromotion(share *tarnv1.Share, owner *tarnv1.Replica, targets []*tarnv1.Replica) *tarnv1.PlannedMove {
 	op, running := promotion.Running(share.GetFencing())
 	m := reconcile.DescribeMove(r.view, share, owner, nil)
-	m.State, m.Detail = moveBlocked, fmt.Sprintf("it has no copy on a host that stays in service; `tarn replica create %s --wait` makes one", share.GetId())
+	m.State, m.Detail = moveBlocked, fmt.Sprintf("it has no copy on a host that is not evacuated; `tarn replica create %s --wait` makes one", share.GetId())
+	if h, _ := r.view.Host(owner.GetHostId()); h.GetState() == tarnv1.HostState_HOST_STATE_DOWN && running == "" {
+		m.Detail = "its host " + h.GetName() + " is down: start it, or run `tarn host failover " + h.GetName() + "`"
+		return m
+	}
 	for i, target := range targets {
 		next := reconcile.DescribeMove(r.view, share, owner, target)
 		if target.GetId() == running {

@@ -50,6 +50,9 @@ func PreviewDrain(policy Policy, view *raftfsm.View, observed *observe.Snapshot,
 func (d *Drain) add(l *layout, s step) {
 	if s.action == actWait {
 		text := fmt.Sprintf("share %s (%s) %s", l.share.GetName(), l.share.GetId(), explain(s.why))
+		if l.promoting() && !s.stuck {
+			text += ", and that for " + cmp.Or(WaitingFor(l.policy, l.view, l.obs, l.share.Share, true).Text, "its next step")
+		}
 		if d.Blockers = append(d.Blockers, text); s.stuck {
 			d.Obstacles = append(d.Obstacles, text)
 		}
@@ -105,7 +108,9 @@ func (l *layout) moveOff(rep *tarnv1.Replica) step {
 	var s step
 	switch {
 	case l.lost(heir):
-		s = l.waits("for %s, which has replica %s in the place of %s and is not heard of", l.hostName(heir), heir.GetId(), rep.GetId())
+		s = l.waits("for %s, which has replica %s in the place of %s and is not heard of; after `tarn replica delete %[2]s --force` another is made",
+			l.hostName(heir), heir.GetId(), rep.GetId())
+		s.stuck = l.hostForDrain(heir.GetHostId()).GetState() == tarnv1.HostState_HOST_STATE_DOWN
 	case !l.good(heir):
 		s = l.waits("for replica %s, which takes the place of %s, to be in_sync", heir.GetId(), rep.GetId())
 		s.stuck = heir.GetStatus() == tarnv1.Status_STATUS_ERROR
@@ -150,18 +155,23 @@ func (l *layout) foreseesFailover() bool {
 }
 
 // heir returns the replica that takes the place of rep, or nil. That is one that was made for it, or one too many on the
-// target of its drain. A replica that the share needs anyway is no heir.
+// target of its drain. A replica that the share needs anyway is no heir, except for a spare that it can do without.
 func (l *layout) heir(rep *tarnv1.Replica) *tarnv1.Replica {
 	wanted := raftfsm.WantedReplicas(l.share.Share)
+	fit := l.all(func(o *tarnv1.Replica) bool { return l.good(o) && !l.leaves(o) })
+	if rep.GetSpareFor() != "" && draining(l.hostForDrain(rep.GetHostId())) && l.covers(fit, rep) && len(fit) > 0 {
+		return fit[0]
+	}
 	made := func(o *tarnv1.Replica) bool {
 		return madeFor(o, rep) && !l.leaves(o) && !l.abandoned(o) && (o.GetSpareFor() != rep.GetId() || !l.lost(o))
 	}
 	if there := l.find(func(o *tarnv1.Replica) bool { return made(o) && l.onTarget(rep, o) }); there != nil || l.goesToTarget(rep) {
 		return there
 	}
-	enough := wanted > 0 && len(l.all(func(o *tarnv1.Replica) bool { return l.good(o) && !l.leaves(o) })) >= wanted
+	enough := wanted > 0 && len(fit) >= wanted
 	return cmp.Or(
 		l.find(func(o *tarnv1.Replica) bool { return made(o) && !l.lost(o) }),
+		l.find(func(o *tarnv1.Replica) bool { return made(l.at(o.GetSpareFor())) && !l.lost(o) && !l.leaves(o) }),
 		l.find(func(o *tarnv1.Replica) bool { return made(o) && l.target(rep) == nil }),
 		l.find(func(o *tarnv1.Replica) bool { return enough && l.onTarget(rep, o) && !l.leaves(o) }))
 }
@@ -219,7 +229,7 @@ func (l *layout) handOver(heir *tarnv1.Replica) step {
 	case share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING:
 		return l.waits("for the end of its revert")
 	case l.inDrainPause(f) && (l.target(l.owner) == nil || cancelled): // an operator waits for a drain with a target
-		return step{why: fmt.Errorf("waits: its write permission changed less than %s ago", l.policy.DrainPause)}
+		return step{why: fmt.Errorf("waits until %s have passed since its last promotion", l.policy.DrainPause)}
 	}
 	return step{action: actPromote}
 }

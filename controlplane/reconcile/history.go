@@ -60,6 +60,16 @@ func (s *shareFacts) rolledBack(target *tarnv1.Replica) bool {
 	return s.report(target.GetId()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK
 }
 
+// aheadOfOwner is rolledBack for a replica and the members beside it.
+func (l *layout) aheadOfOwner(rep *tarnv1.Replica) bool {
+	for m, beside := range l.takers(l.share, rep) {
+		if m.rolledBack(beside) {
+			return true
+		}
+	}
+	return l.share.rolledBack(rep)
+}
+
 // RollbackAdvice returns the text that explains why a planned promotion is impossible after the active
 // replica was rolled back, and lists the options.
 func RollbackAdvice(replicaID string) string {
@@ -67,8 +77,7 @@ func RollbackAdvice(replicaID string) string {
 		" --force --reason 'mistaken rollback'`. To keep the rollback, write to the share, and promote when the copy is in sync"
 }
 
-// keepsOwnHistory returns why a replica may have snapshots that its heir will not get, or "". Only its host knows whether
-// the copy of a tree was made by tarn, and says so once the group has an extra replica.
+// keepsOwnHistory returns why a replica may have snapshots that its heir will not get, or "".
 func (l *layout) keepsOwnHistory(rep *tarnv1.Replica) string {
 	switch {
 	case l.givenUp(rep.GetHostId()) || raftfsm.MayBeAway(rep):
@@ -80,14 +89,14 @@ func (l *layout) keepsOwnHistory(rep *tarnv1.Replica) string {
 	return ""
 }
 
-// mayBeAdopted reports whether one of the datasets of a tree's copy may have existed before it.
+// mayBeAdopted reports whether one of the datasets of a tree's copy may have existed before it. Only its host knows.
 func (l *layout) mayBeAdopted(root *tarnv1.Replica) bool {
 	for m, rep := range l.takers(l.share, root) {
-		if list := m.report(rep.GetId()).GetHistory().GetList(); list == nil || list.GetAdopted() {
+		if !m.report(rep.GetId()).GetHistory().GetReceivedWhole() {
 			return true
 		}
 	}
-	return raftfsm.HasData(root) && l.share.report(root.GetId()).GetHistory().GetList() == nil
+	return raftfsm.HasData(root) && l.share.report(root.GetId()).GetHistory() == nil
 }
 
 // losesHistory returns why deleting a replica might lose states of the share's history; "" if it would not. heir has

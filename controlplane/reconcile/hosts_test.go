@@ -48,6 +48,8 @@ type simHost struct {
 	failing *tarnv1.ReplicaError
 	// adds are further fields of every replica's report.
 	adds *tarnv1.ReplicaReport
+	// adopted means that its datasets existed before their replicas.
+	adopted bool
 	// obstacle keeps it from purging divergent copies; "" for none.
 	obstacle string
 	// heardAt is when it last reported.
@@ -286,7 +288,7 @@ func (h *simHost) describe(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Repl
 		out.DivergentCopies = []*tarnv1.DivergentCopy{{Guid: r.aside, Epoch: r.aside}}
 	}
 	if h.w.detailed {
-		out.History = &tarnv1.HistoryExtent{KeptStates: int32(len(r.sole))}
+		out.History = &tarnv1.HistoryExtent{KeptStates: int32(len(r.sole)), ReceivedWhole: !h.adopted}
 	}
 	if h.w.detailed && a.GetListStates() {
 		out.History.List = &tarnv1.StateList{KeptGuids: slices.Concat(r.sole, r.history)}

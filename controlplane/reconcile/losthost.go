@@ -55,6 +55,14 @@ func ForeseeZone(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 	var alive []ShareForecast
 	for _, h := range hosts {
 		own := r.foreseeHost(h.GetId())
+		if own.Pools != nil { // the host reports, so an attestation about the zone does not hold for it
+			for _, f := range own.Shares {
+				f = ShareForecast{Share: f.Share}
+				f.addObstacle(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_OWNER_REPORTS, "its pool is lost, and its host still reports: `tarn host failover "+h.GetName()+"`")
+				out.Shares = append(out.Shares, f)
+			}
+			continue
+		}
 		if !own.Silent {
 			if alive, out.Unheard = append(alive, own.Shares...), max(out.Unheard, own.SilentFor, 1); observed.Hosts[h.GetId()] == nil {
 				out.Unheard = time.Hour // this leader cannot know

@@ -154,7 +154,7 @@ func (l *layout) leaves(rep *tarnv1.Replica) bool {
 // abandoned reports whether rep is the new copy of a move that makes no sense any more.
 func (l *layout) abandoned(rep *tarnv1.Replica) bool {
 	old := l.at(rep.GetMovesFrom())
-	return old != nil && rep != l.owner && (old == l.owner || draining(l.hostForDrain(rep.GetHostId())))
+	return old != nil && rep != l.owner && (old == l.owner || l.lost(rep) || draining(l.hostForDrain(rep.GetHostId())))
 }
 
 // at returns the replica at home with this id, or nil.
@@ -194,6 +194,13 @@ func (l *layout) promised() int {
 	return l.ordinary()
 }
 
+// covers reports whether others keep the promise without rep, in number and in zones.
+func (l *layout) covers(others []*tarnv1.Replica, rep *tarnv1.Replica) bool {
+	n := max(raftfsm.WantedReplicas(l.share.Share), l.promised())
+	zones := countZones(l.all(func(o *tarnv1.Replica) bool { return !raftfsm.IsExtra(o) }))
+	return len(others) >= n && countZones(others) >= min(n, zones, countZones(append(others, rep)))
+}
+
 // good reports whether a replica lives, and is active or in sync. The state says so a round later than the report.
 func (l *layout) good(rep *tarnv1.Replica) bool {
 	if l.lost(rep) || rep.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
@@ -217,6 +224,9 @@ func (l *layout) remove(rep, heir *tarnv1.Replica) step {
 		s := l.waits("for replica %s to be in_sync: without it there would be too few copies. `tarn replica delete %[1]s --force` gives it up", weak.GetId())
 		s.stuck = l.lost(weak) && !l.writtenOff(weak) || weak.GetStatus() == tarnv1.Status_STATUS_ERROR
 		return s
+	}
+	if l.aheadOfOwner(rep) {
+		return l.blocked("waits for a decision about replica %s: %s", rep.GetId(), RollbackAdvice(rep.GetId()))
 	}
 	if why := l.losesHistory(rep, heir); why != "" {
 		return l.blockedByHistory(rep, why)

@@ -399,9 +399,9 @@ func TestSpareOfAGroup(t *testing.T) {
 		t.Errorf("the spare has the datasets %v", w.hosts["c"].datasets())
 	}
 	w.hosts["b"].cut = false
-	w.hosts["c"].adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{List: &tarnv1.StateList{Adopted: true}}}
+	w.hosts["c"].adopted = true
 	w.after(3*time.Minute, "A b c+")
-	w.hosts["c"].adds = nil
+	w.hosts["c"].adopted = false
 	if w.after(time.Minute, "A b"); len(w.hosts["c"].data) != 0 {
 		t.Errorf("these datasets are left: %v", w.hosts["c"].datasets())
 	}

@@ -185,6 +185,9 @@ func (l *layout) progress(heir *tarnv1.Replica) *tarnv1.PlannedMove {
 			s = planned
 		}
 	}
+	if l.lost(heir) {
+		s.why = l.waits("for %s, which has the new copy and is not heard of", l.hostName(heir)).why
+	}
 	s.stuck = s.stuck || l.lost(heir) || l.lost(l.owner) || s.old != nil && l.lost(s.old)
 	m := l.describe(s)
 	if heir.GetMovesFrom() == "" {

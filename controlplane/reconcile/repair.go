@@ -135,7 +135,14 @@ func (l *layout) surplus(rep *tarnv1.Replica) bool {
 	others := l.all(func(o *tarnv1.Replica) bool {
 		return o != rep && !l.leaves(o) && l.good(o) && (raftfsm.IsExtra(o) || l.steady(o.GetHostId()))
 	})
-	return l.abandoned(rep) || rep.GetMovesFrom() == "" && len(others) >= max(raftfsm.WantedReplicas(l.share.Share), l.promised())
+	return l.abandoned(rep) || !l.succeeds(rep) && l.covers(others, rep)
+}
+
+// succeeds reports whether an extra replica is about to take the place of another for good.
+func (l *layout) succeeds(rep *tarnv1.Replica) bool {
+	drained, lost := l.at(rep.GetMetadata()[schedule.ReplacesKey]), l.share.replica(rep.GetSpareFor())
+	return rep.GetMovesFrom() != "" || drained != nil && l.leaves(drained) ||
+		lost != nil && raftfsm.IsGoing(lost) && raftfsm.WantedReplicas(l.share.Share) == 0
 }
 
 // settled reports whether a copy follows the present owner, so that it has put aside any writes of its own.

@@ -121,20 +121,23 @@ func (l *layout) suits(old *tarnv1.Replica, zone string) bool {
 	return !inZone(others, zone) || countZones(others) >= l.wantedZones(old) || l.oneZone()
 }
 
-// oneZone reports whether all pools of the cluster are in one zone.
-func (r *round) oneZone() bool {
+// zoneStates returns for each zone with a pool whether one of its hosts lives.
+func (r *round) zoneStates() map[string]bool {
 	if r.zones == nil {
 		r.zones = map[string]bool{}
 		for h := range r.view.Hosts() {
 			for _, p := range h.GetPools() {
-				if !h.GetOffsite() {
-					r.zones[schedule.ZoneOf(h, p)] = true
+				if zone := schedule.ZoneOf(h, p); !h.GetOffsite() {
+					r.zones[zone] = r.zones[zone] || !r.away(h)
 				}
 			}
 		}
 	}
-	return len(r.zones) < 2
+	return r.zones
 }
+
+// oneZone reports whether all pools of the cluster are in one zone.
+func (r *round) oneZone() bool { return len(r.zoneStates()) < 2 }
 
 // choose finds the pool for a wish: in the zone of the old replica, else in one without a replica, else in any.
 func (l *layout) choose(w wish) (site, error) {
@@ -213,6 +216,7 @@ func (l *layout) request(w wish) *schedule.Request {
 		}
 		req.Existing = append(req.Existing, e)
 	}
+	req.SkipZone = func(zone string) bool { return !l.zoneStates()[zone] || w.freeZone && inZone(others, zone) }
 	req.Avoid = func(h *tarnv1.Host, pool, zone string) string {
 		switch {
 		case l.lost(&tarnv1.Replica{HostId: h.GetId(), Pool: pool}):

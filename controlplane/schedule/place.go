@@ -123,7 +123,7 @@ func (s *search) classFits(c *class) bool {
 	if len(s.SnapshotPools) > 0 && !slices.Contains(s.snapshotDomains, c.domain) {
 		return false
 	}
-	if s.AvailabilityZone != "" && c.zone != s.AvailabilityZone {
+	if s.AvailabilityZone != "" && c.zone != s.AvailabilityZone || s.SkipZone != nil && s.SkipZone(c.zone) {
 		return false
 	}
 	return (len(s.zones) == 0 || slices.Contains(s.zones, c.zone)) && s.replicatesIn(c.domain) == ""

@@ -56,6 +56,8 @@ type Request struct {
 	Unreachable func(h *tarnv1.Host, zone string) string
 	// Avoid says why the caller rules a pool out, or "". Optional.
 	Avoid func(h *tarnv1.Host, pool, zone string) string
+	// SkipZone reports whether Avoid rules out all pools of a zone, which saves a look at each. Optional.
+	SkipZone func(zone string) bool
 }
 
 // Placement is the pool that was chosen.

@@ -26,8 +26,11 @@ func FindReplacement(ctx context.Context, api *client.Client, old, by string) (r
 	if r.By, r.Pool, err = hostAndPool(ctx, api, by); err != nil {
 		return r, err
 	}
-	if r.By.GetId() == r.Old.GetId() || r.By.GetState() != tarnv1.HostState_HOST_STATE_UP {
-		return r, refused("--by has to name another host that is up").next("`tarn setup --invite` prints the command that adds one")
+	switch name := r.By.GetName(); {
+	case r.By.GetId() == r.Old.GetId() || r.By.GetState() != tarnv1.HostState_HOST_STATE_UP:
+		return r, refused("--to has to name another host that is up").next("`tarn host list` has the hosts, and `tarn setup --invite` prints the command that adds one")
+	case r.By.GetEvacuated():
+		return r, refused("host %s is evacuated, and takes no replicas", name).next("`tarn host failback %s` ends that", name)
 	}
 	return r, nil
 }

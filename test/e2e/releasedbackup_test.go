@@ -18,7 +18,9 @@ func (c *cluster) stockBackup() {
 // updatesBackup takes a snapshot of the backup's source, and waits until the copy has it.
 func (c *cluster) updatesBackup(snapshot string) {
 	c.t.Helper()
-	c.offline(func(one, _ *dirzfs.Host, pools [2]string) { c.check(one.Snapshot(c.t.Context(), pools[0]+"/system@"+snapshot)) })
+	c.offline(func(one, _ *dirzfs.Host, pools [2]string) {
+		c.check(one.Snapshot(c.t.Context(), pools[0]+"/system@"+snapshot))
+	})
 	c.must("replica", "resync", "system/agent2", "--wait")
 	c.offline(func(_, two *dirzfs.Host, pools [2]string) {
 		if has := c.guids(two, pools[1]+"/system"); has[snapshot] == 0 {

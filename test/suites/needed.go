@@ -47,7 +47,9 @@ func printNeeded(w io.Writer, root, since string) error {
 	return nil
 }
 
-func makeCommand(suites string) string { return "make -k suite-" + strings.ReplaceAll(suites, " ", " suite-") }
+func makeCommand(suites string) string {
+	return "make -k suite-" + strings.ReplaceAll(suites, " ", " suite-")
+}
 
 // riskOf returns the risk of a file's nearest directory. Prose and tests have none.
 func riskOf(file string) (risk, bool) {

@@ -8,7 +8,7 @@ const (
 	asNobody = `-exec "$PWD/test/as-nobody"`
 
 	// The tests of test/e2e that need root or the sources, and those that use other people's clients.
-	e2eOfRoot    = "TestManageOnRealPools|TestManilaWire|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
+	e2eOfRoot    = "TestManageOnRealPools|TestLostZoneWithATree|TestManilaWire|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
 	// These packages compute on one goroutine, where the race detector costs ten times the time and finds nothing.

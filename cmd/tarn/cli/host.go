@@ -240,7 +240,7 @@ func (a *app) awaitDrained(ctx context.Context, flags waitFlags, h *tarnv1.Host)
 // drainProgress describes the drain of a host that had total replicas.
 func drainProgress(h *tarnv1.Host, total int32) progress {
 	left := h.GetReplicaCount()
-	text := fmt.Sprintf("%d replicas left", left)
+	text := command.Plural(int(left), "replica") + " left"
 	if blockers := h.GetDrainBlockers(); len(blockers) > 0 {
 		text += "; " + command.Printable(blockers[0])
 	}
@@ -252,16 +252,16 @@ type hostRemove struct {
 	command.YesFlag
 }
 
-// confirmForgotten warns and asks for confirmation if the host has orphans or divergent copies. They
-// may be the only copies of their data, and tarn stops listing them once the host is removed.
-func (c *hostRemove) confirmForgotten(ctx context.Context, a *app, id string) error {
+// warnOfForgotten warns if the host has orphans or divergent copies. They may be the only copies of their data, and tarn
+// stops listing them once the host is removed.
+func (a *app) warnOfForgotten(ctx context.Context, id, name string) (warned bool, _ error) {
 	orphans, err := a.api.Replicas.ListUnknownReplicas(ctx, &tarnv1.ListUnknownReplicasRequest{})
 	if err != nil {
-		return err
+		return false, err
 	}
 	copies, err := a.api.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 	if err != nil {
-		return err
+		return false, err
 	}
 	n := 0
 	for _, u := range orphans.GetUnknownReplicas() {
@@ -275,11 +275,11 @@ func (c *hostRemove) confirmForgotten(ctx context.Context, a *app, id string) er
 		}
 	}
 	if n == 0 {
-		return nil
+		return false, nil
 	}
 	fmt.Fprintf(a.stderr, "host %s keeps %s that may be nowhere else, in `tarn host orphans list` and `tarn replica divergent list --all` for as long as it is not removed\n",
-		c.Host, command.Plural(n, "dataset"))
-	return a.Confirm(ctx, c.Yes, "This removes the host; what is on its disks stays there.")
+		name, command.Plural(n, "dataset"))
+	return true, nil
 }
 
 func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -287,7 +287,11 @@ func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err != nil {
 		return err
 	}
-	if err := c.confirmForgotten(ctx, a, id); err != nil {
+	warned, err := a.warnOfForgotten(ctx, id, c.Host)
+	if warned {
+		err = a.Confirm(ctx, c.Yes, "This removes the host; what is on its disks stays there.")
+	}
+	if err != nil {
 		return err
 	}
 	if err := c.deleteLostReplicas(ctx, a, id); err != nil {

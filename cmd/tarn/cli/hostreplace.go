@@ -66,7 +66,10 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 	lost = preview.GetSilent() && len(preview.GetLostPools()) == 0
 	moves, err := c.plan(ctx, a, &tarnv1.ReplaceHostRequest{Id: old.GetId(), By: c.By, Force: lost, Reason: c.reason(), DryRun: true})
 	if err == nil {
-		err = a.Confirm(ctx, c.Yes || c.DryRun, "This makes the %s of %s anew, deletes the old ones, and removes %[2]s with its control-plane node.",
+		_, err = a.warnOfForgotten(ctx, old.GetId(), old.GetName())
+	}
+	if err == nil {
+		err = a.Confirm(ctx, c.Yes || c.DryRun, "This makes the %s of %s anew, deletes the old ones, and removes %[2]s and any control-plane node on it.",
 			command.Plural(int(old.GetReplicaCount()), "replica"), old.GetName())
 	}
 	if err == nil && preview.GetSilent() && len(preview.GetShares()) > 0 {
@@ -137,7 +140,7 @@ func (c *hostReplace) awaitReplaced(ctx context.Context, a *app, r workflow.Repl
 		case time.Since(moving) > patience:
 			a.Pending = command.Pending{}
 			err = fail(exitRefused, "%s of host %s cannot move:\n  %s", command.Plural(len(obstacles), "replica"), name, command.PrintableLines(strings.Join(obstacles, "\n  "))).
-				next("do what the lines above say; then repeat the command")
+				next("do what the lines above say, and repeat the command; `tarn host enable %s` stops the replacement", name)
 		}
 		return drainProgress(h, total), err
 	})

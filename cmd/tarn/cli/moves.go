@@ -125,11 +125,11 @@ func (f *moveFlags) move(ctx context.Context, a *app, m mover, req *tarnv1.MoveS
 	}
 	moves := planned.GetMoves()
 	if err := m.print(a, planned); err != nil || f.DryRun {
-		return cmp.Or(err, unmoved(moves, "would stay"))
+		return cmp.Or(err, unmoved(moves, "would stay"), stillEvacuated(planned))
 	}
 	pending := slices.DeleteFunc(slices.Clone(moves), isBlocked)
 	if len(pending)+len(planned.GetHosts()) == 0 {
-		return unmoved(moves, "did not move")
+		return cmp.Or(unmoved(moves, "did not move"), stillEvacuated(planned))
 	}
 	if err := a.Confirm(ctx, f.Yes || len(pending) == 0, "This moves %s.", command.Plural(len(pending), "share")); err != nil {
 		return err
@@ -141,19 +141,39 @@ func (f *moveFlags) move(ctx context.Context, a *app, m mover, req *tarnv1.MoveS
 		}
 		return err
 	}
-	if err := unmoved(moves, "did not move"); err != nil || !m.complete {
+	if err := unmoved(moves, "did not move"); err != nil {
 		return err
 	}
 	if planned, err = plan(); err != nil {
 		return err
 	}
-	for _, late := range planned.GetMoves() {
-		late.State, late.Detail = tarnv1.MoveState_MOVE_STATE_BLOCKED, "it came after the plan was made"
+	return m.finish(a, planned)
+}
+
+// finish ends the command, given a plan that was made after its moves.
+func (m mover) finish(a *app, rest *tarnv1.MoveSharesResponse) error {
+	if !m.complete {
+		if n := len(rest.GetMoves()); n > 0 {
+			fmt.Fprintf(a.stderr, "the same command would move %s more\n", command.Plural(n, "share"))
+		}
+		return nil
 	}
-	if err = unmoved(planned.GetMoves(), "did not move"); err == nil {
+	for _, late := range rest.GetMoves() {
+		late.State, late.Detail = tarnv1.MoveState_MOVE_STATE_BLOCKED, cmp.Or(late.GetDetail(), "it came after the plan was made")
+	}
+	err := cmp.Or(unmoved(rest.GetMoves(), "did not move"), stillEvacuated(rest))
+	if err == nil {
 		fmt.Fprintln(a.stderr, m.done)
 	}
 	return err
+}
+
+// stillEvacuated returns an error that names the hosts whose evacuation a failback cannot end, or nil.
+func stillEvacuated(plan *tarnv1.MoveSharesResponse) error {
+	if hosts := plan.GetStillEvacuated(); len(hosts) > 0 {
+		return fail(exitRefused, "a host that is down stays evacuated: %s", strings.Join(hosts, ", ")).next("start it; then repeat the command")
+	}
+	return nil
 }
 
 func (m mover) print(a *app, plan *tarnv1.MoveSharesResponse) error {

@@ -48,6 +48,8 @@ func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	to, err := c.target(s, all)
 	if err == nil && !isActive(to) {
 		err = c.plan(ctx, a, s, to, all)
+	} else if err == nil && c.DryRun {
+		fmt.Fprintf(a.stderr, "%s has the active replica already\n", display.PlaceAmong(to, all))
 	}
 	if err != nil || c.DryRun {
 		return err

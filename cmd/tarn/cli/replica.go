@@ -37,7 +37,12 @@ var replicaView = view[*tarnv1.Replica]{
 		{"ID", (*tarnv1.Replica).GetId},
 		{"SHARE", (*tarnv1.Replica).GetShareId},
 		{"STATUS", func(r *tarnv1.Replica) string { return enumText(r.GetStatus()) }},
-		{"STATE", func(r *tarnv1.Replica) string { return enumText(r.GetReplicaState()) }},
+		{"STATE", func(r *tarnv1.Replica) string {
+			if r.GetSpareFor() != "" {
+				return enumText(r.GetReplicaState()) + ",spare"
+			}
+			return enumText(r.GetReplicaState())
+		}},
 		{"ZONE", (*tarnv1.Replica).GetAvailabilityZone},
 		{"HOST", (*tarnv1.Replica).GetHost},
 		{"LAG", display.Lag},

@@ -3237,7 +3237,8 @@ type ReplicaReport struct {
 	RefusedRevertEpoch uint64 `protobuf:"varint,360,opt,name=refused_revert_epoch,json=refusedRevertEpoch,proto3" json:"refused_revert_epoch,omitempty"`
 	// The key is loaded, and key_file does not exist.
 	KeyFileMissing bool `protobuf:"varint,361,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
-	// The dataset of this copy was once the active one, and has not been received anew since.
+	// The dataset of this copy was once the active one, and has not been received anew since. For the root of a tree it
+	// also means that each dataset below it is a member or is excluded.
 	Rejoined      bool `protobuf:"varint,440,opt,name=rejoined,proto3" json:"rejoined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -2975,7 +2975,9 @@ type HistoryExtent struct {
 	// The states that only a former policy keeps.
 	WaitingStates int32 `protobuf:"varint,350,opt,name=waiting_states,json=waitingStates,proto3" json:"waiting_states,omitempty"`
 	// Only in reports, if the assignment has list_states.
-	List          *StateList `protobuf:"bytes,440,opt,name=list,proto3" json:"list,omitempty"`
+	List *StateList `protobuf:"bytes,440,opt,name=list,proto3" json:"list,omitempty"`
+	// tarn has made the dataset for this replica, so it has no older snapshots of its own. Older agents do not say.
+	ReceivedWhole bool `protobuf:"varint,441,opt,name=received_whole,json=receivedWhole,proto3" json:"received_whole,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3052,13 +3054,18 @@ func (x *HistoryExtent) GetList() *StateList {
 	return nil
 }
 
+func (x *HistoryExtent) GetReceivedWhole() bool {
+	if x != nil {
+		return x.ReceivedWhole
+	}
+	return false
+}
+
 // StateList says which history would be lost with a replica.
 type StateList struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The GUIDs of tarn's snapshots that the replica's policy keeps, oldest first.
-	KeptGuids []uint64 `protobuf:"fixed64,1,rep,packed,name=kept_guids,json=keptGuids,proto3" json:"kept_guids,omitempty"`
-	// The dataset existed before the replica, and may have other snapshots.
-	Adopted       bool `protobuf:"varint,2,opt,name=adopted,proto3" json:"adopted,omitempty"`
+	KeptGuids     []uint64 `protobuf:"fixed64,1,rep,packed,name=kept_guids,json=keptGuids,proto3" json:"kept_guids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3098,13 +3105,6 @@ func (x *StateList) GetKeptGuids() []uint64 {
 		return x.KeptGuids
 	}
 	return nil
-}
-
-func (x *StateList) GetAdopted() bool {
-	if x != nil {
-		return x.Adopted
-	}
-	return false
 }
 
 // HistoryState is a share's files at one moment: a snapshot on one or more replicas.
@@ -10861,7 +10861,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\x127\n" +
 	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\x12 \n" +
 	"\vkey_missing\x18\x90\x03 \x01(\bR\n" +
-	"keyMissing\"\xe1\x01\n" +
+	"keyMissing\"\x89\x02\n" +
 	"\rHistoryExtent\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06states\x18\x02 \x01(\x05R\x06states\x12\x14\n" +
@@ -10869,11 +10869,11 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vkept_states\x18\x04 \x01(\x05R\n" +
 	"keptStates\x12&\n" +
 	"\x0ewaiting_states\x18\xde\x02 \x01(\x05R\rwaitingStates\x12'\n" +
-	"\x04list\x18\xb8\x03 \x01(\v2\x12.tarn.v1.StateListR\x04list\"D\n" +
+	"\x04list\x18\xb8\x03 \x01(\v2\x12.tarn.v1.StateListR\x04list\x12&\n" +
+	"\x0ereceived_whole\x18\xb9\x03 \x01(\bR\rreceivedWhole\"*\n" +
 	"\tStateList\x12\x1d\n" +
 	"\n" +
-	"kept_guids\x18\x01 \x03(\x06R\tkeptGuids\x12\x18\n" +
-	"\aadopted\x18\x02 \x01(\bR\aadopted\"\xbd\x02\n" +
+	"kept_guids\x18\x01 \x03(\x06R\tkeptGuids\"\xbd\x02\n" +
 	"\fHistoryState\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +

@@ -365,9 +365,11 @@ type MoveSharesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Moves []*PlannedMove         `protobuf:"bytes,1,rep,name=moves,proto3" json:"moves,omitempty"`
 	// The names of the hosts that are marked as evacuated, or lose that mark.
-	Hosts         []string `protobuf:"bytes,2,rep,name=hosts,proto3" json:"hosts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Hosts []string `protobuf:"bytes,2,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	// FailBack: the names of the hosts that keep the mark, since they are down or a share is still leaving them.
+	StillEvacuated []string `protobuf:"bytes,3,rep,name=still_evacuated,json=stillEvacuated,proto3" json:"still_evacuated,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MoveSharesResponse) Reset() {
@@ -410,6 +412,13 @@ func (x *MoveSharesResponse) GetMoves() []*PlannedMove {
 func (x *MoveSharesResponse) GetHosts() []string {
 	if x != nil {
 		return x.Hosts
+	}
+	return nil
+}
+
+func (x *MoveSharesResponse) GetStillEvacuated() []string {
+	if x != nil {
+		return x.StillEvacuated
 	}
 	return nil
 }
@@ -640,10 +649,11 @@ const file_tarn_v1_zones_proto_rawDesc = "" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12#\n" +
-	"\x05moves\x18\x04 \x03(\v2\r.tarn.v1.MoveR\x05moves\"V\n" +
+	"\x05moves\x18\x04 \x03(\v2\r.tarn.v1.MoveR\x05moves\"\x7f\n" +
 	"\x12MoveSharesResponse\x12*\n" +
 	"\x05moves\x18\x01 \x03(\v2\x14.tarn.v1.PlannedMoveR\x05moves\x12\x14\n" +
-	"\x05hosts\x18\x02 \x03(\tR\x05hosts\"\x90\x01\n" +
+	"\x05hosts\x18\x02 \x03(\tR\x05hosts\x12'\n" +
+	"\x0fstill_evacuated\x18\x03 \x03(\tR\x0estillEvacuated\"\x90\x01\n" +
 	"\x04Move\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12&\n" +
