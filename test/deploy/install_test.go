@@ -21,7 +21,7 @@ func TestInstall(t *testing.T) {
 	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp", "psql", "smbd", "smbclient", "syncoid", "sanoid")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
 	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees,
-		"history": keptHistory, "leaving": leaving}
+		"history": keptHistory, "leaving": leaving, "lost zone": lostZone}
 	fresh := map[string]func(*site){"offsite": offsite, "from syncoid": fromSyncoid, "new disks": newDisks, "second pool": secondPool, "seeded disk": seededDisk, "readme": readme, "backup": backupOfAPool}
 	told := make(chan bool, len(stories)+len(fresh))
 	t.Cleanup(func() {
@@ -169,6 +169,21 @@ func witness(s *site, s1, s2 *server) {
 	s.says(s2.sh("tarn message list -o json"), "by itself")
 	s2.refuses("tarn host remove s1", "tarn host replace s1")
 	s2.sh("tarn host remove s1 --yes")
+}
+
+// lostZone runs the README's commands for a zone. Each server is a zone with its name.
+func lostZone(s *site, s1, s2 *server) {
+	w := s.add("w", 3, false)
+	s2.types("tarn setup --invite")
+	w.types("tarn setup --join TOKEN --witness")
+	s1.off()
+	s2.until("tarn zone list | grep '1 down'")
+	s2.types("tarn zone failover az2 --yes --reason 'power cut'", "az2", "s1")
+	s2.takesWrites(home)
+	s1.on()
+	s1.isBack()
+	s2.types("tarn zone failback az2 --yes", "az2", "s1")
+	s1.takesWrites(home)
 }
 
 // oneAddress has the share served at a service address, by the helper within its unit.
