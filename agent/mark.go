@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"tarn/agent/inventory"
@@ -25,7 +26,9 @@ import (
 
 const (
 	// namesFile has the names of the shares that are active on this host, by id. A group's share stands for its members.
-	namesFile = "names.json"
+	// For a tree whose root is a container it also has that dataset, by the id and rootSuffix.
+	namesFile  = "names.json"
+	rootSuffix = "/"
 	// markedFile is touched before each mark. For markedFor after that, the agent's lists of snapshots may lack it.
 	markedFile = "marked"
 	markedFor  = 10 * time.Minute
@@ -42,7 +45,9 @@ func (w *workers) noteNames(ctx context.Context) error {
 		names := map[string]string{}
 		for _, as := range w.assignments() {
 			if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetMemberName() == "" && w.cfg.Storage == StorageZFS {
-				names[as.GetShareId()] = as.GetShareName()
+				if names[as.GetShareId()] = as.GetShareName(); as.GetContainer() != "" {
+					names[as.GetShareId()+rootSuffix] = as.GetContainer()
+				}
 			}
 		}
 		if maps.Equal(names, noted) {
@@ -116,6 +121,10 @@ func (c Config) announceMark() error {
 	} else if err != nil {
 		return err
 	}
+	if info, err := dir.Stat("."); err == nil {
+		owner, _ := info.Sys().(*syscall.Stat_t)
+		_ = file.Chown(int(owner.Uid), int(owner.Gid)) // the agent only reads its time
+	}
 	return file.Close()
 }
 
@@ -167,19 +176,21 @@ func named(active []zfs.Dataset, shares map[string]string, name string) ([]zfs.D
 		}), nil
 	}
 	share, member, isMember := strings.Cut(name, "/")
-	ids := slices.DeleteFunc(slices.Collect(maps.Keys(shares)), func(id string) bool { return shares[id] != share && id != share })
+	ids := slices.DeleteFunc(slices.Collect(maps.Keys(shares)), func(id string) bool { return shares[id] != share && id != share || strings.HasSuffix(id, rootSuffix) })
 	if len(ids) > 1 {
 		return nil, fmt.Errorf("several shares are named %q: give the dataset or the id", share)
 	}
 	found := those(func(d zfs.Dataset) bool {
 		return len(ids) == 1 && (inventory.MarksOf(d).Share == ids[0] || inventory.TreeOf(d) == ids[0])
 	})
-	if isMember { // the dataset with the shortest name that ends in the member's
-		i := slices.IndexFunc(found, func(d zfs.Dataset) bool { return strings.HasSuffix(d.Name, "/"+member) })
-		if i >= 0 {
-			return named(found, nil, found[i].Name)
+	if isMember && len(found) > 0 {
+		root := shares[ids[0]+rootSuffix]
+		if i := slices.IndexFunc(found, func(d zfs.Dataset) bool { return inventory.MarksOf(d).Share == ids[0] }); root == "" && i >= 0 {
+			root = found[i].Name
 		}
-	} else if len(found) > 0 {
+		found = slices.DeleteFunc(found, func(d zfs.Dataset) bool { return !strings.HasPrefix(d.Name+"/", root+"/"+member+"/") })
+	}
+	if len(found) > 0 {
 		return found, nil
 	}
 	return nil, fmt.Errorf("%s has %w", name, ErrNotActive)
