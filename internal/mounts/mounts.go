@@ -15,6 +15,7 @@ const file = "/proc/self/mountinfo"
 type Mount struct {
 	ID, Parent string
 	Device     string // "major:minor"
+	Root       string // the directory of the file system that is at Dir; not "/" for most bind mounts
 	Dir        string
 	Options    string // of this mount: "rw,nosuid,relatime"
 	Type       string
@@ -40,11 +41,10 @@ func Parse(text string) Table {
 	for line := range strings.SplitSeq(text, "\n") {
 		before, after, _ := strings.Cut(line, " - ")
 		var m Mount
-		var root string
-		split(before, &m.ID, &m.Parent, &m.Device, &root, &m.Dir, &m.Options)
+		split(before, &m.ID, &m.Parent, &m.Device, &m.Root, &m.Dir, &m.Options)
 		split(after, &m.Type, &m.Source, &m.Super)
 		if m.Dir != "" && m.Type != "" {
-			m.Dir, m.Source = Unescape(m.Dir), Unescape(m.Source)
+			m.Root, m.Dir, m.Source = Unescape(m.Root), Unescape(m.Dir), Unescape(m.Source)
 			table = append(table, m)
 		}
 	}

@@ -171,7 +171,7 @@ func (c *fileRestore) Run(ctx context.Context, a *app) error {
 		if endProgress(); err != nil {
 			return err
 		}
-		when := cmp.Or(c.At.name, stateText(m.Name, m.Time))
+		when := cmp.Or(c.At.name, stateText(m.Name, cmp.Or(done.AsOf, m.Time)))
 		if m.State != nil && !done.Members {
 			when = stateText(m.State.Name, m.State.Time)
 		}

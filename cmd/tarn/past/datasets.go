@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
+	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -41,12 +44,14 @@ func dirOf(d zfs.Dataset) string {
 // returns the paths of all shares.
 func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths map[string]string) (shares []string, err error) {
 	host, all, err := listDatasets(ctx)
-	byDir := placeDatasets(slices.DeleteFunc(all, func(d zfs.Dataset) bool { return d.Volume }), copyPaths)
+	all = slices.DeleteFunc(all, func(d zfs.Dataset) bool { return d.Volume })
+	byDir := placeDatasets(all, copyPaths)
 	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
 		if isShare(byDir[dir][0]) && !isDivergent(byDir[dir][0]) {
 			shares = append(shares, dir)
 		}
 	}
+	t.addDeparted(byDir, all)
 	own := ownDir(byDir, t.Path, mount)
 	maps.DeleteFunc(byDir, func(dir string, _ replicas) bool { return dir != own && !within(t.Path, dir) })
 	if err != nil || len(byDir) == 0 {
@@ -75,7 +80,7 @@ func listDatasets(ctx context.Context) (host *zfs.Host, all []zfs.Dataset, err e
 	if len(pools) == 0 { // without the tools or the right to run them, .zfs/snapshot is left
 		return nil, nil, nil
 	}
-	if host, err = zfs.New(zfs.Config{Pools: pools, UserProperties: []string{naming.MarkShare, naming.MarkSince, naming.MarkSource, naming.MarkInert, zfs.PropRecorded}}); err != nil {
+	if host, err = zfs.New(zfs.Config{Pools: pools, UserProperties: []string{naming.MarkShare, naming.MarkSince, naming.MarkSource, naming.MarkInert, naming.MarkFormer, naming.MarkReason, zfs.PropRecorded}}); err != nil {
 		return nil, nil, err
 	}
 	for _, pool := range pools {
@@ -113,6 +118,40 @@ func placeDatasets(all []zfs.Dataset, copyPaths map[string]string) map[string]re
 	return byDir
 }
 
+// leftAt returns when the member of a divergent copy left its tree, or zero if the copy has another reason.
+func leftAt(d zfs.Dataset) (at time.Time) {
+	if strings.EqualFold(d.Local(naming.MarkReason), "left_group") {
+		at, _ = time.Parse(time.RFC3339, d.Local(naming.MarkSince))
+	}
+	return at
+}
+
+// addDeparted gives the divergent copy of each former member the paths that it had below those of its parent. A directory
+// that has files now keeps its own states.
+func (t *Tree) addDeparted(byDir map[string]replicas, all []zfs.Dataset) {
+	dirs := map[string][]string{}
+	for dir, set := range byDir {
+		for _, d := range set {
+			dirs[d.Name] = append(dirs[d.Name], dir)
+		}
+	}
+	departed := slices.DeleteFunc(slices.Clone(all), func(d zfs.Dataset) bool { return leftAt(d).IsZero() })
+	slices.SortFunc(departed, func(a, b zfs.Dataset) int { return leftAt(b).Compare(leftAt(a)) })
+	for _, d := range departed {
+		former := d.Local(naming.MarkFormer)
+		parent := path.Dir(former)
+		for parent != "." && dirs[parent] == nil {
+			parent = path.Dir(parent)
+		}
+		for _, top := range dirs[parent] {
+			dir := filepath.Join(top, strings.TrimPrefix(former, parent))
+			if now, missing, err := t.onDisk(dir); byDir[dir] == nil && (!within(dir, t.Path) || err != nil || missing || now.isEmptyDir()) {
+				byDir[dir] = replicas{d}
+			}
+		}
+	}
+}
+
 // ownDir returns the deepest directory of byDir that has path, or "" if another file system is mounted between them.
 func ownDir(byDir map[string]replicas, path string, mount mounts.Mount) string {
 	for _, dir := range ancestors(path) {
@@ -132,6 +171,9 @@ func (t *Tree) readDatasets(ctx context.Context, host *zfs.Host, byDir map[strin
 	g.SetLimit(8 * atOnce) // the host joins these listings into few commands
 	for dir, set := range byDir {
 		f := &fileSystem{dir: dir, live: set[0].Mounted && !set[0].ReadOnly && dirOf(set[0]) == dir}
+		if dirOf(set[0]) != dir {
+			f.left = leftAt(set[0])
+		}
 		all[dir] = f
 		g.Go(func() error { return t.readStates(ctx, host, f, set) })
 	}

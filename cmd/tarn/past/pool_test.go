@@ -157,3 +157,31 @@ func TestPreviousVersions(t *testing.T) {
 		}
 	}
 }
+
+func TestDestroyedMember(t *testing.T) {
+	p := newPool(t)
+	p.sh(`echo mine >$D/ann/f; zfs snapshot -r $P/home@good; for i in $(seq 100); do ! zfs unmount $P/home/ann || break; done
+		zfs rename $P/home/ann $P/aside; zfs set mountpoint=none $P/aside; mkdir -p $D/ann
+		for mark in former=$P/home/ann reason=left_group since=$(date -u -d 1hour +%FT%TZ); do zfs set tarn:$mark $P/aside; done`)
+	for _, to := range []string{t.TempDir() + "/all", ""} {
+		tree := open(t, p.dir)
+		m, err := tree.At("good", time.Time{})
+		must(t, err)
+		done, err := tree.Restore(t.Context(), m, to, false)
+		must(t, err)
+		if must(t, tree.Close()); to != "" {
+			equal(t, shell(t, to, "cat ann/f"), "mine")
+		}
+		equal(t, len(done.Unread) == 1, to == "")
+		equal(t, done.AsOf, m.Time)
+	}
+}
+
+func TestBelowABindMount(t *testing.T) {
+	p, bound := newPool(t), t.TempDir()
+	p.sh("mkdir $D/www; echo one >$D/www/f; zfs snapshot $P/home@good; rm $D/www/f; mount --bind $D/www " + bound)
+	t.Cleanup(func() { p.sh("umount " + bound) })
+	_, err := restore(t, bound+"/f", "", false)
+	must(t, err)
+	equal(t, shell(t, bound, "cat f"), "one")
+}

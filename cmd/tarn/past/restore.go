@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -27,6 +28,8 @@ type Result struct {
 	Target string
 	// Dir means that it is a directory, and Members that there are datasets below it.
 	Dir, Members bool
+	// AsOf is the time of the newest state that it comes from, or zero.
+	AsOf time.Time
 	// Files counts the entries that were written, and Bytes their content.
 	Files, Bytes int64
 	// Kept has the existing entries that differ from the state, and were left as they are.
@@ -71,16 +74,44 @@ func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite b
 	if err != nil {
 		return c.Result, err
 	}
-	if c.Target == t.Path { // the place of a copy that is not mounted has to stay empty
-		maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return !f.live && f.unreadable == nil })
+	maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return !f.wasThere(m) })
+	if c.Target == t.Path {
+		c.skipUnmounted()
 	}
-	c.Members = len(t.below) > 0
+	c.Members, c.AsOf = len(t.below) > 0, t.newestAt(m)
 	err = c.begin(ctx, source)
 	c.Bytes = t.Progress.Bytes.Load()
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		err = command.Fail(command.ExitFailure, "there is no room for %s: %w", command.FileWord(c.Target), err).Next("free space or raise the quota, or name another disk with --to")
 	}
 	return c.Result, err
+}
+
+// skipUnmounted leaves out the datasets that are not mounted, since their places have to stay empty. It names those that
+// are gone, whose files would otherwise be missing unnoticed.
+func (c *copier) skipUnmounted() {
+	for _, dir := range slices.Sorted(maps.Keys(c.below)) {
+		f := c.below[dir]
+		if f.live || f.unreadable != nil {
+			continue
+		}
+		if delete(c.below, dir); !f.left.IsZero() && f.stateOf(c.moment) != nil {
+			c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: dir, Err: errors.New("it was a dataset of its own; --to restores its files elsewhere, and `tarn recover` the dataset")})
+		}
+	}
+}
+
+// newestAt returns the time of the newest of the states that a moment selects, or zero.
+func (t *Tree) newestAt(m Moment) (newest time.Time) {
+	if m.State != nil {
+		newest = m.State.Time
+	}
+	for _, f := range t.below {
+		if s := f.stateOf(m); s != nil && s.Time.After(newest) {
+			newest = s.Time
+		}
+	}
+	return newest
 }
 
 // targetOf returns the path to write. As with cp, an existing directory means an entry in it.

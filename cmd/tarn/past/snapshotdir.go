@@ -32,6 +32,24 @@ func mountOf(path string) (mounts.Mount, error) {
 	return mounts.Mount{}, err
 }
 
+// unbound returns the path that a file below a bind mount of a dataset has at the dataset's first mount, if the caller can
+// reach it there. Otherwise it returns path.
+func unbound(path string) string {
+	table, _ := mounts.Read() // findStates reports the error
+	bound, _ := mountOf(path)
+	for _, first := range table {
+		if first.Device != bound.Device || first.Root != "/" || bound.Type != "zfs" && bound.Type != "fuse.zfs" {
+			continue
+		}
+		top := filepath.Join(first.Dir, bound.Root)
+		here, _ := os.Stat(bound.Dir)
+		if there, err := os.Stat(top); err == nil && here != nil && os.SameFile(here, there) {
+			return filepath.Join(top, strings.TrimPrefix(path, bound.Dir))
+		}
+	}
+	return path
+}
+
 // fromSnapshotDir takes the states from the nearest .zfs/snapshot at or above the path, if there is one.
 func (t *Tree) fromSnapshotDir() (err error) {
 	for _, dir := range ancestors(t.Path) {

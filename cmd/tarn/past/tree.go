@@ -44,7 +44,12 @@ type fileSystem struct {
 	live bool
 	// unreadable says why its states cannot be read, or is nil.
 	unreadable error
+	// left is when it left its tree, as by `zfs destroy`, or zero.
+	left time.Time
 }
+
+// wasThere reports whether the file system had not left its tree at a moment.
+func (f *fileSystem) wasThere(m Moment) bool { return f.left.IsZero() || m.Time.Before(f.left) }
 
 // stateAt returns the newest state at or before a time, or nil.
 func (f *fileSystem) stateAt(at time.Time) *State {
@@ -94,6 +99,7 @@ type Tree struct {
 func Open(ctx context.Context, path string, copyPaths map[string]string) (t *Tree, err error) {
 	t = &Tree{below: map[string]*fileSystem{}, findBelow: func(context.Context, int) error { return nil }}
 	if t.Path, err = t.resolve(path, strings.HasSuffix(path, "/")); err == nil {
+		t.Path = unbound(t.Path)
 		err = t.findStates(ctx, copyPaths)
 	}
 	if err == nil {
