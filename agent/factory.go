@@ -19,6 +19,7 @@ import (
 
 // workerFactory creates the workers of replicas, and forwards their reports and metrics.
 type workerFactory struct {
+	lent     lentStates
 	common   replicate.Config // configuration shared by all workers
 	storage  *hostStorage
 	pools    *hostPools
@@ -66,7 +67,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	}
 	f.counters.Follow(as.GetShareId())
 	if as.GetOffsite().GetLentGuid() != 0 {
-		return &lender{storage: f.storage, board: f.pools.board, publish: f.reports.publish, wake: make(signal, 1)}, nil
+		return &lender{storage: f.storage, board: f.pools.board, publish: f.reports.publish, wake: make(signal, 1), lent: &f.lent}, nil
 	}
 	c := f.common
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
@@ -77,7 +78,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	if f.offsite != nil {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
 	}
-	c.AwaitParents, c.AwaitGroup = f.lease.workers.awaitParents, f.lease.workers.awaitGroup
+	c.AwaitParents, c.AwaitGroup, c.Lent = f.lease.workers.awaitParents, f.lease.workers.awaitGroup, f.lent.all
 	c.Place, c.Lacks.MountProperties = f.lease.cfg.place(as), f.lease.cfg.Storage == StorageDir
 	switch {
 	case inventory.AssignedKind(as) != "":

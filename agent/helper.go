@@ -196,7 +196,7 @@ func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 // RecallAdopted rebuilds the helper's record of adopted datasets and of replicas in place from the marks
 // on the pools, so that they keep their mountpoints in a new installation. It must run as root, before
 // the helper starts.
-func RecallAdopted(ctx context.Context, cfg Config) error {
+func RecallAdopted(ctx context.Context, cfg Config, pools []PoolConfig) error {
 	storage, err := rootStorage(cfg)
 	if err != nil {
 		return err
@@ -206,7 +206,7 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 		return errors.Join(err, storage.Close())
 	}
 	var errs []error
-	for _, pool := range cfg.Pools {
+	for _, pool := range pools {
 		list, err := storage.Datasets(ctx, pool.Name)
 		errs = append(errs, unlessMissing(err))
 		for _, d := range list {

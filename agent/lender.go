@@ -33,11 +33,22 @@ type lender struct {
 	board   *stream.Board
 	publish func(*tarnv1.ReplicaReport)
 	wake    signal
+	lent    *lentStates
 
 	mu       sync.Mutex
 	assigned *tarnv1.Assignment
 	dataset  zfs.Dataset // zero until it is found
 	report   *tarnv1.ReplicaReport
+}
+
+// lentStates has the last state that each lender is to send, by replica. Retention keeps those.
+type lentStates struct{ sync.Map }
+
+func (l *lentStates) all() (states []zfs.GUID) {
+	for _, guid := range l.Range {
+		states = append(states, guid.(zfs.GUID)) //nolint:forcetypeassert // only Assign stores
+	}
+	return states
 }
 
 // Worker implements driver.
@@ -48,6 +59,7 @@ func (l *lender) Assign(a *tarnv1.Assignment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.assigned = a
+	l.lent.Store(a.GetReplicaId(), zfs.GUID(a.GetOffsite().GetLentUntil()))
 	l.wake.send()
 }
 
@@ -68,6 +80,7 @@ func (l *lender) current() (*tarnv1.Assignment, zfs.Dataset) {
 func (l *lender) Run(ctx context.Context) error {
 	a, _ := l.current()
 	defer l.board.Withdraw(a.GetReplicaId())
+	defer l.lent.Delete(a.GetReplicaId())
 	for {
 		begun, rest := time.Now(), lendEvery
 		if l.look(ctx); l.Report().GetReady() {

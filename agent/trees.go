@@ -252,11 +252,11 @@ func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey
 }
 
 // others returns tree.Input.Others. It is read after the listing, so that it has each replica whose dataset is listed.
-func (t *trees) others(in tree.Input) map[string]bool {
-	names := map[string]bool{}
+func (t *trees) others(in tree.Input) map[string]string {
+	names := map[string]string{}
 	for _, as := range t.workers.assignments() {
 		if _, member := in.Members[as.GetReplicaId()]; !member {
-			names[cmp.Or(as.GetContainer(), as.GetDataset())] = true
+			names[cmp.Or(as.GetContainer(), as.GetDataset())] = as.GetShareId()
 		}
 	}
 	return names

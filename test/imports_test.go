@@ -25,7 +25,8 @@ var arrows = map[string][]string{
 	"controlplane/gate": {"controlplane/audit", "controlplane/keystone", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/policy", "controlplane/schedule",
 		"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/api": {"controlplane/gate", "controlplane/notify", "controlplane/problem", "controlplane/audit", "controlplane/backup", "controlplane/consensus", "controlplane/identity", "controlplane/observe", "controlplane/assignment",
-		"controlplane/reconcile", "controlplane/schedule", "controlplane/client", "controlplane/policy", "controlplane/identityv3", "controlplane/manila", "controlplane/web", "controlplane/workflow", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
+		"controlplane/reconcile", "controlplane/schedule", "controlplane/client", "controlplane/policy", "controlplane/identityv3", "controlplane/manila", "controlplane/web", "controlplane/workflow", "controlplane/recovery", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
+	"controlplane/recovery": {"controlplane/assignment", "controlplane/gate", "controlplane/observe", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/api/apitest": {"controlplane/api", "controlplane/audit", "controlplane/client", "controlplane/consensus", "controlplane/gate", "controlplane/identity", "controlplane/observe",
 		"controlplane/policy", "controlplane/reconcile", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"},                         // a client of the services: it has no way to the state

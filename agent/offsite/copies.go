@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,6 +37,8 @@ type Copy struct {
 	Moment time.Time
 
 	entry *Entry
+	// below is the space that the datasets below it use.
+	below int64
 }
 
 // Pool returns the name of the copy's pool.
@@ -85,8 +88,13 @@ func (l Local) Copies(ctx context.Context) (all []Copy, away []string, err error
 			return nil, nil, err
 		}
 		var here []Copy
+		below := map[string]int64{}
+		for _, d := range list {
+			below[path.Dir(d.Name)] += d.Used
+		}
 		for _, d := range list {
 			if c := l.describe(d, versions[d.Name]); c.ShareID != "" && len(c.States) > 0 {
+				c.below = below[d.Name]
 				here = append(here, c)
 			}
 		}
@@ -130,8 +138,9 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 	marks := inventory.UnknownOf(c.Dataset)
 	m := &tarnv1.StoredCopy{
 		Dataset: c.Name, Guid: uint64(c.GUID), ShareId: c.ShareID, ReplicaId: marks.GetReplicaId(), Epoch: marks.GetEpoch(), Encrypted: c.Encrypted,
-		Divergent: c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: c.Used, States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
-		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(),
+		Divergent: c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: max(0, c.Used-c.below), States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
+		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
+		AsideAt: inventory.CopyOf(c.Dataset).GetCreatedAt(), FormerDataset: inventory.CopyOf(c.Dataset).GetFormerDataset(),
 	}
 	asked := c.StateAt
 	if q.GetConsistent() {

@@ -87,6 +87,8 @@ type Config struct {
 	// Pace delays pulls, and Hold limits retention; both optional.
 	Pace Pace
 	Hold func() retention.Hold
+	// Lent is as in retention.Config.
+	Lent func() []zfs.GUID
 	// Hooks are optional.
 	Hooks Hooks
 	// Users lists the processes and clients that block an unmount, except tarn's own NFS servers.
@@ -258,7 +260,7 @@ func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Inventory: w.cfg.Inventory,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
-		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Clocks: w.cfg.Clocks, Earlier: w.earlier,
+		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Lent: w.cfg.Lent, Clocks: w.cfg.Clocks, Earlier: w.earlier,
 	})
 }
 

@@ -83,6 +83,8 @@ type Config struct {
 	// NoHolds means that bookmarks stand in for the holds of peers, and that an active replica is to have
 	// no hold of its own.
 	NoHolds bool
+	// Lent returns the snapshots that recoveries are fetching from this host. It is called from any goroutine. Optional.
+	Lent func() []zfs.GUID
 	// Hold returns the limits on an off-site host, and is nil on others. It is called from any goroutine.
 	Hold   func() Hold
 	Logger *slog.Logger
@@ -262,6 +264,11 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 	}
 	if p.cfg.Earlier != nil && (a.GetKeepsEarlier() || now.Before(a.GetKeepsEarlierUntil().AsTime())) {
 		in.earlier = p.cfg.Earlier()
+	}
+	if p.cfg.Lent != nil {
+		for _, guid := range p.cfg.Lent() {
+			in.fixed[guid], in.protected[guid] = true, true
+		}
 	}
 	if p.cfg.Hold != nil {
 		in.hold = new(p.cfg.Hold())

@@ -171,3 +171,17 @@ func TestTargetOfAPartialReceiveStaysWhileItsPeerExists(t *testing.T) {
 		}
 	})
 }
+
+func TestLentStateStays(t *testing.T) {
+	r := newRig(t)
+	r.snapshots("tarn.0", "tarn.1", "tarn.2")
+	_, list, _ := r.fs.Peek(testDataset)
+	lent := []zfs.GUID{list[0].GUID}
+	r.pruner.cfg.Lent = func() []zfs.GUID { return lent }
+	if got := names(r.run().Left); !slices.Equal(got, []string{"tarn.0", "tarn.2"}) {
+		t.Errorf("during the recovery: %v", got)
+	}
+	if lent = nil; !slices.Equal(names(r.run().Left), []string{"tarn.2"}) {
+		t.Error("the state stays after the recovery")
+	}
+}

@@ -45,9 +45,9 @@ type Input struct {
 	Tree       *tarnv1.Tree
 	// Datasets are sorted by name, and include the root. They may be those of the whole pool.
 	Datasets []zfs.Dataset
-	// Backup means that the group is one. Others then has the datasets and containers of this host's other replicas.
+	// Backup means that the group is one. Others then has the shares of this host's other replicas, by dataset or container.
 	Backup bool
-	Others map[string]bool
+	Others map[string]string
 	// Properties are those of the datasets, by name. They may be missing.
 	Properties map[string]zfs.Properties
 	// Members are by replica.
@@ -127,12 +127,18 @@ func (s *surveyor) visit(d zfs.Dataset) {
 		s.visitContainer(d, "")
 	case member != nil && !leaves(member):
 		s.visitMember(d, member, name, inside)
+	case inside && path.Dir(d.Name) == s.Base && d.Local(naming.MarkShare) != "" && s.Backup:
+		s.leaveOut(d, d.Local(naming.MarkShare))
 	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/") || isPast(d.Name) && !isPast(s.Root):
 	case s.Backup && s.isForeign(d):
-		s.foreign[d.Name] = true
+		if s.foreign[d.Name] = true; !s.foreign[path.Dir(d.Name)] {
+			s.leaveOut(d, cmp.Or(inventory.TreeOf(d), d.Local(naming.MarkShare), s.Others[d.Name]))
+		}
 	case s.excludes(d.Name, d.User[naming.Exclude].Value):
 		s.excluded[d.Name] = !inventory.IsContainer(d) || s.excluded[path.Dir(d.Name)]
-		s.Uncopied(d)
+		if s.Uncopied(d); s.excluded[d.Name] && !s.excluded[path.Dir(d.Name)] {
+			s.leaveOut(d, "")
+		}
 	case s.blocked[path.Dir(d.Name)]:
 		if s.blocked[d.Name] = true; d.Volume {
 			s.Uncopied(d)
@@ -148,10 +154,17 @@ func (s *surveyor) visit(d zfs.Dataset) {
 	}
 }
 
+// leaveOut lists a dataset that is not copied. shareID is empty for an excluded one.
+func (s *surveyor) leaveOut(d zfs.Dataset, shareID string) {
+	if s.out.LeftOutCount++; len(s.out.GetLeftOut()) < maxObstacles {
+		s.out.LeftOut = append(s.out.LeftOut, &tarnv1.LeftOutDataset{Dataset: d.Name, ShareId: shareID, UsedBytes: d.Used})
+	}
+}
+
 // isForeign reports whether a dataset is another share's, or lies below one. A former source may join again.
 func (s *surveyor) isForeign(d zfs.Dataset) bool {
 	id := d.Local(naming.MarkReplica)
-	return s.foreign[path.Dir(d.Name)] || s.Others[d.Name] || id != "" && (inventory.KindOf(d) != place.Source || s.Assigned(id))
+	return s.foreign[path.Dir(d.Name)] || s.Others[d.Name] != "" || id != "" && (inventory.KindOf(d) != place.Source || s.Assigned(id))
 }
 
 // isPast reports whether a dataset is, or holds, the clone of a group.

@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -97,10 +98,18 @@ func TestBackupTakesAllButOtherShares(t *testing.T) {
 	if got, _ := Survey(in); !got.GetFitsBackup() || len(got.GetFound()) > 0 {
 		t.Errorf("as a tree that moves: %v", got)
 	}
-	in.Datasets = append(in.Datasets, mounted("p/t/new-copy"), mounted("p/t/share", of("other")), mounted("p/t/share/child"), volume("p/t/swap", has("tarn:exclude", "on")))
-	in.Backup, in.Others = true, map[string]bool{"p/t/new-copy": true}
+	in.Datasets = append(in.Datasets, mounted("p/t/new-copy"), mounted("p/t/share", of("other"), has("tarn:share", "its")), mounted("p/t/share/child"), volume("p/t/swap", has("tarn:exclude", "on")))
+	in.Backup, in.Others = true, map[string]string{"p/t/new-copy": "copied"}
 	if got, _ := Survey(in); !slices.Equal(found(got), []string{"disk", "heir", "hidden", "hidden/os", "legacy"}) || len(got.GetObstacles()) > 0 {
 		t.Errorf("as a backup: %v", got)
+	}
+	var left []string
+	got, _ := Survey(in)
+	for _, d := range got.GetLeftOut() {
+		left = append(left, fmt.Sprint(d.GetDataset(), " ", d.GetShareId() != ""))
+	}
+	if !slices.Equal(left, []string{"p/t/new-copy true", "p/t/share true", "p/t/swap false"}) {
+		t.Errorf("left out: %q", left)
 	}
 }
 

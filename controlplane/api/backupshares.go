@@ -1,11 +1,9 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -64,20 +62,4 @@ func backupClone(who gate.Caller, req *tarnv1.CreateShareRequest, h *history) (*
 	maps.Copy(own.ExtraSpecs, req.GetExtraSpecs())
 	maps.Copy(own.ExtraSpecs, map[string]string{extraspec.BackupKey: "off", extraspec.EncryptionKey: "off", extraspec.ReplicasKey: "1"})
 	return own, nil
-}
-
-// backupLabel returns a label for the copy of a backup that the cluster does not know, from the records of all copies.
-func backupLabel(c *tarnv1.StoredCopy, all []*tarnv1.StoredCopy) *tarnv1.CopyLabel {
-	label := &tarnv1.CopyLabel{Name: cmp.Or(c.GetRecorded().GetName(), c.GetName())}
-	if c.GetGroupId() == c.GetShareId() {
-		label.GroupId, label.Tree = c.GetGroupId(), &tarnv1.Tree{}
-	} else if i := slices.IndexFunc(all, func(root *tarnv1.StoredCopy) bool { return root.GetShareId() == c.GetGroupId() }); i >= 0 {
-		if name, below := strings.CutPrefix(label.GetName(), all[i].GetRecorded().GetName()+"/"); below {
-			label.GroupId, label.MemberName = c.GetGroupId(), name
-		}
-	}
-	if !gate.IsLabel(label) {
-		return nil
-	}
-	return label
 }

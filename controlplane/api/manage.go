@@ -113,7 +113,7 @@ func placeOf(v *raftfsm.View, field, ref, dataset string) (string, error) {
 		}
 		pools = append(pools, p.GetName())
 	}
-	return "", gate.Refused(field, "the agent of host %s does not use pool %q; it uses %s: add the pool to its configuration, or name another host",
+	return "", gate.Refused(field, "the agent of host %s does not use pool %q; it uses %s: run `tarn setup --pool %[2]s` there, or name another host",
 		h.GetName(), pool, strings.Join(pools, ", "))
 }
 

@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 	"time"
 
@@ -12,13 +11,11 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
+	"tarn/controlplane/recovery"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
-
-// maxEpoch bounds the epoch that an off-site host may claim, so that counting on cannot overflow.
-const maxEpoch = 1 << 47
 
 // SetReplicaOffsite implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) SetReplicaOffsite(ctx context.Context, req *tarnv1.SetReplicaOffsiteRequest) (*tarnv1.Replica, error) {
@@ -61,7 +58,7 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 	}
 	owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
 	c := &raftv1.BeginRecovery{
-		FromReplicaId: from.GetId(), HostId: host.GetId(), Pool: cmp.Or(pool, poolFor(host, owner.GetPool())), Epochs: map[string]uint64{},
+		FromReplicaId: from.GetId(), HostId: host.GetId(), Pool: cmp.Or(pool, recovery.PoolFor(host, owner.GetPool())), Epochs: map[string]uint64{},
 		WholeHistory: v.CommandVersion() >= raftfsm.Version10 && host.GetCapabilities()[raftfsm.RecoveryCapability] == "true",
 	}
 	for _, m := range append(v.MembersOf(share), share) {
@@ -73,7 +70,7 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 			if said.GetHeadGuid() == 0 {
 				return nil, gate.Refused("", "%s has not reported its data of share %s: start that host and import its pool; `tarn doctor` there says more", from.GetHost(), problem.QuotedName(m))
 			}
-			c.Epochs[m.GetId()] = min(said.GetObservedEpoch(), maxEpoch)
+			c.Epochs[m.GetId()] = min(said.GetObservedEpoch(), recovery.MaxEpoch)
 		}
 	}
 	return &raftv1.Command{Verb: &raftv1.Command_BeginRecovery{BeginRecovery: c}}, nil
@@ -87,19 +84,6 @@ func upHost(v *raftfsm.View, place string) (*tarnv1.Host, string, error) {
 		err = gate.Refused("", "host %s is not up yet: `tarn doctor` there says why", name)
 	}
 	return host, pool, err
-}
-
-// hasPool reports whether a host's configuration has a pool.
-func hasPool(h *tarnv1.Host, name string) bool {
-	return slices.ContainsFunc(h.GetPools(), func(p *tarnv1.Pool) bool { return p.GetName() == name && p.GetHealth() != raftfsm.PoolMissing })
-}
-
-// poolFor returns the pool of a host for a recovered share: its former one, or else the one with most free space.
-func poolFor(h *tarnv1.Host, former string) string {
-	if hasPool(h, former) || len(h.GetPools()) == 0 {
-		return former
-	}
-	return slices.MaxFunc(h.GetPools(), func(a, b *tarnv1.Pool) int { return cmp.Compare(a.GetFreeCapacityGib(), b.GetFreeCapacityGib()) }).GetName()
 }
 
 // checkLost refuses unless each replica of a share at home lacks its dataset or its pool. With vouched, a host that is
@@ -119,7 +103,7 @@ func (s *replicas) checkReplicaLost(v *raftfsm.View, share *tarnv1.Share, r *tar
 	missing := said.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && !said.GetError().GetRetrying()
 	empty := r.GetId() != share.GetFencing().GetOwnerReplicaId() && said != nil && said.GetError().GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
 	switch {
-	case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || vouched && host.GetState() == tarnv1.HostState_HOST_STATE_DOWN || !hasPool(host, r.GetPool()):
+	case raftfsm.IsOffsite(r) || raftfsm.Recovering(share) || vouched && host.GetState() == tarnv1.HostState_HOST_STATE_DOWN || !recovery.HasPool(host, r.GetPool()):
 	case said.GetHeadGuid() != 0 || said.GetReady():
 		return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + problem.QuotedName(share) + " is not lost: " + host.GetName() + " has its data"}
 	case !missing && !empty:

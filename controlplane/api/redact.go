@@ -70,7 +70,7 @@ func hideHost(r *tarnv1.Replica) {
 	}
 	r.Error = problem.RedactError(r.GetError())
 	if r.GetObserved() != nil {
-		r.Observed.Mountpoint, r.Observed.KeyFile = "", ""
+		r.Observed.Mountpoint, r.Observed.KeyFile, r.Observed.LeftOut = "", "", nil
 		r.Observed.Error = problem.RedactError(r.Observed.GetError())
 	}
 	for i, d := range r.GetDivergentCopies() {

@@ -171,6 +171,7 @@ func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 		KeyState:      r.Report.GetKeyState(),
 		KeyFile:       r.Report.GetKeyFile(),
 		History:       r.Report.GetHistory(),
+		LeftOut:       r.Report.GetTree().GetLeftOut(),
 
 		KeyFileMissing:      r.Report.GetKeyFileMissing(),
 		DifferingProperties: r.Report.GetDifferingProperties(),

@@ -131,6 +131,7 @@ func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen
 
 // checkLeftovers finds orphaned datasets, divergent copies and refused agents.
 func (t *tally) checkLeftovers() {
+	foreign := "" // a pool with a copy of a share that the cluster does not know
 	for h := range t.View.Hosts() {
 		seen, ok := t.Soft.Host(h.GetId())
 		if !ok {
@@ -139,6 +140,9 @@ func (t *tally) checkLeftovers() {
 		for _, u := range seen.Unknown {
 			if r, known := t.View.Replica(u.GetReplicaId()); (!known || r.GetHostId() != h.GetId()) && !HasPurgeOrder(t.View, u, h.GetId()) {
 				t.out.Orphans++
+				if _, known := t.View.Share(u.GetShareId()); !known && !u.GetPrimary() {
+					foreign = h.GetName() + "#" + u.GetPool()
+				}
 			}
 		}
 		for _, c := range seen.Orphaned {
@@ -148,7 +152,11 @@ func (t *tally) checkLeftovers() {
 			}
 		}
 	}
-	if n := t.out.GetOrphans(); n > 0 {
+	if n := t.out.GetOrphans(); foreign != "" {
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS, about: t.aboutCluster(), command: "tarn recover --from " + foreign}
+		t.addProblem(f, "hosts have %s, which may be the only backup of a lost server: `%s` lists the copies there. `tarn host orphans list` has all.",
+			display.Plural(int(n), "orphaned dataset"), f.command)
+	} else if n > 0 {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS, about: t.aboutCluster(), command: "tarn host orphans list"},
 			"hosts have %s: the cluster no longer knows these replicas. Run `tarn host orphans list`, and adopt or purge each.", display.Plural(int(n), "orphaned dataset"))
 	}

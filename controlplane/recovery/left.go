@@ -1,4 +1,4 @@
-package api
+package recovery
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ type arrivals map[string]*tarnv1.StoredCopy
 
 // leftBehind returns the copies that neither come back nor belong to a share that is alive, and the lost shares that
 // have no copy to come back from. With names, those are the ones of the named shares and their members.
-func (r *recovery) leftBehind(items []*recovered) (left []*tarnv1.LeftCopy) {
+func (r *planner) leftBehind(items []*Item) (left []*tarnv1.LeftCopy) {
 	coming := arrivals{}
 	for _, item := range items {
 		for _, c := range item.copies {
@@ -24,43 +24,99 @@ func (r *recovery) leftBehind(items []*recovered) (left []*tarnv1.LeftCopy) {
 	delete(coming, "") // a share may have no name
 	alive, former := map[string]bool{}, map[string]bool{}
 	for _, c := range r.copies {
-		_, current := r.v.Replica(c.GetReplicaId())
-		s, _ := r.v.Share(cmp.Or(c.GetLabel().GetGroupId(), c.GetShareId()))
+		s, _ := r.View.Share(cmp.Or(c.GetLabel().GetGroupId(), c.GetShareId()))
 		if _, judged := alive[s.GetId()]; !judged {
 			alive[s.GetId()] = s != nil && coming[s.GetId()] == nil && r.checkAllLost(s, c) != nil
 		}
 		former[c.GetReplicaId()] = former[c.GetReplicaId()] || c.GetLeftAt() != nil
-		if coming[c.GetDataset()] == nil && r.lacksState(c) && coming.relatedTo(c, items) {
-			left = append(left, &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: tarnv1.LeftReason_LEFT_REASON_NO_STATE})
-		} else if isBackupMember := c.GetRecorded() != nil && isMemberCopy(c); isBackupMember && len(r.req.GetNames()) == 0 {
-			continue // the copy of its group stands for it
-		} else if coming[c.GetDataset()] == nil && !(current && !c.GetDivergent() && alive[s.GetId()]) && (len(r.req.GetNames()) == 0 || coming.relatedTo(c, items)) {
-			left = append(left, &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: coming.whyLeft(c)})
+		if coming[c.GetDataset()] == nil && r.concerns(c, items, coming, alive[s.GetId()]) {
+			left = append(left, r.leave(c, items, coming))
 		}
 	}
 	return append(left, r.withoutCopy(coming, former)...)
 }
 
+// concerns reports whether a copy that does not come back is worth naming. alive says that its share lives at home.
+func (r *planner) concerns(c *tarnv1.StoredCopy, items []*Item, coming arrivals, alive bool) bool {
+	if len(r.Request.GetNames()) > 0 {
+		own := coming[c.GetShareId()]
+		return own != nil && !own.GetDivergent() && !r.isCurrent(c, alive) || slices.ContainsFunc(items, func(item *Item) bool { return wasBelow(c, item.Root()) })
+	}
+	return !r.isCurrent(c, alive) && (c.GetRecorded() == nil || !isMemberCopy(c)) // the copy of a backup's group stands for its members
+}
+
+// isCurrent reports whether a copy still follows a share that is alive.
+func (r *planner) isCurrent(c *tarnv1.StoredCopy, alive bool) bool {
+	_, known := r.View.Replica(c.GetReplicaId())
+	return known && alive && !c.GetDivergent()
+}
+
+// leave returns the entry of a copy that stays behind.
+func (r *planner) leave(c *tarnv1.StoredCopy, items []*Item, coming arrivals) *tarnv1.LeftCopy {
+	out := &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: coming.whyLeft(c)}
+	below := slices.ContainsFunc(items, func(item *Item) bool { return wasBelow(c, item.Root()) })
+	switch {
+	case below && r.Request.GetAlone():
+		out.Reason = tarnv1.LeftReason_LEFT_REASON_NOT_ASKED
+		return out
+	case r.lacksState(c):
+		out.Reason = tarnv1.LeftReason_LEFT_REASON_NO_STATE
+	}
+	out.Missing = below && coming[c.GetShareId()] == nil && r.wasThere(c)
+	return out
+}
+
+// wasThere reports whether the dataset of a copy is known to have been in its tree at the requested time, or is there now.
+func (r *planner) wasThere(c *tarnv1.StoredCopy) bool {
+	gone := cmp.Or(c.GetAsideAt(), c.GetLeftAt())
+	if r.Request.GetAt() == nil {
+		_, known := r.View.Share(c.GetShareId())
+		return gone == nil && known && !c.GetDivergent()
+	}
+	at := r.Request.GetAt().AsTime()
+	oldest := cmp.Or(c.GetOldestAt(), c.GetAtTime().GetTakenAt())
+	return oldest != nil && !oldest.AsTime().After(at) && (gone == nil || gone.AsTime().After(at))
+}
+
+// contents returns an entry for each share, group and backup of which the host has a copy.
+func (r *planner) contents() (all []*tarnv1.LeftCopy) {
+	groups := map[string]*tarnv1.LeftCopy{}
+	for _, members := range []bool{false, true} {
+		for _, c := range r.copies {
+			if isMemberCopy(c) != members {
+				continue
+			}
+			entry := groups[c.GetLabel().GetGroupId()+" "+poolOfCopy(c)]
+			if entry == nil || !members || c.GetDivergent() {
+				entry = &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: tarnv1.LeftReason_LEFT_REASON_NOT_ASKED}
+				all = append(all, entry)
+			}
+			if c.GetDivergent() {
+				entry.Reason = tarnv1.LeftReason_LEFT_REASON_DIVERGENT
+			} else if !members {
+				groups[c.GetShareId()+" "+poolOfCopy(c)] = entry
+			}
+			if entry.Datasets, entry.UsedBytes = entry.GetDatasets()+1, entry.GetUsedBytes()+c.GetUsedBytes(); c.GetNewestAt().AsTime().After(entry.GetNewestAt().AsTime()) {
+				entry.NewestAt = c.GetNewestAt()
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *tarnv1.LeftCopy) int { return strings.Compare(a.GetName(), b.GetName()) })
+	return all
+}
+
 // withoutCopy returns the lost shares that have a replica on the host, and do not come back. former has the replicas
 // that home had given up.
-func (r *recovery) withoutCopy(coming arrivals, former map[string]bool) (left []*tarnv1.LeftCopy) {
+func (r *planner) withoutCopy(coming arrivals, former map[string]bool) (left []*tarnv1.LeftCopy) {
 	listed := map[string]bool{}
-	for rep := range r.v.ReplicasOnHost(r.from.GetId()) {
-		s, _ := r.v.Share(rep.GetShareId())
-		asked := (len(r.req.GetNames()) == 0 || coming[s.GetGroupId()] != nil) && (r.fromPool == "" || rep.GetPool() == r.fromPool)
-		if asked && coming[s.GetId()] == nil && !former[rep.GetId()] && !listed[s.GetId()] && raftfsm.IsOffsite(rep) && !raftfsm.Lends(rep) && !raftfsm.IsBackup(s) && r.checkLost(r.v, s, true) == nil {
+	for rep := range r.View.ReplicasOnHost(r.From.GetId()) {
+		s, _ := r.View.Share(rep.GetShareId())
+		asked := (len(r.Request.GetNames()) == 0 || coming[s.GetGroupId()] != nil) && (r.FromPool == "" || rep.GetPool() == r.FromPool)
+		if asked && coming[s.GetId()] == nil && !former[rep.GetId()] && !listed[s.GetId()] && raftfsm.IsOffsite(rep) && !raftfsm.Lends(rep) && !raftfsm.IsBackup(s) && r.checkLost(s, true) == nil {
 			left, listed[s.GetId()] = append(left, &tarnv1.LeftCopy{Name: s.GetName(), Reason: tarnv1.LeftReason_LEFT_REASON_NO_COPY}), true
 		}
 	}
 	return left
-}
-
-// relatedTo reports whether a copy is of a share or group that comes back. One without a label is if its dataset is below.
-func (coming arrivals) relatedTo(c *tarnv1.StoredCopy, items []*recovered) bool {
-	own := cmp.Or(coming[c.GetShareId()], coming[c.GetLabel().GetGroupId()])
-	return own != nil && !own.GetDivergent() || c.GetLabel() == nil && slices.ContainsFunc(items, func(item *recovered) bool {
-		return strings.HasPrefix(c.GetDataset(), item.copies[0].GetDataset()+"/")
-	})
 }
 
 func (coming arrivals) whyLeft(c *tarnv1.StoredCopy) tarnv1.LeftReason {

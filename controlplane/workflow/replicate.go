@@ -59,6 +59,9 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	switch status := share.GetStatus(); {
 	case err != nil:
 	case share == nil:
+		if req.GetName() == "" {
+			r.req.Name = r.freeName(ctx)
+		}
 		if out.Plan, err = r.plan(ctx); err == nil && !req.GetDryRun() {
 			out.Share, err = r.adopt(ctx, out.GetPlan())
 		}
@@ -72,6 +75,17 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	}
 	r.req.FromHost, r.req.ToHost = r.from.GetName(), r.target()
 	return out, nil
+}
+
+// freeName returns the default name of a new share. If that is taken, it puts the host's name before it, and then the pool's.
+func (r *replication) freeName(ctx context.Context) string {
+	pool, _, _ := strings.Cut(r.req.GetDataset(), "/")
+	for _, prefix := range []string{"", r.from.GetName() + "-", r.from.GetName() + "-" + pool + "-"} {
+		if taken, _ := r.api.Shares.ListShares(ctx, &tarnv1.ListSharesRequest{Name: prefix + r.req.GetName()}); len(taken.GetShares()) == 0 {
+			return prefix + r.req.GetName()
+		}
+	}
+	return r.from.GetName() + "-" + strings.ReplaceAll(r.req.GetDataset(), "/", "-")
 }
 
 // chooseTree sets r.tree for a recursive request. Its patterns are relative to the root.

@@ -1,5 +1,12 @@
 package deploy
 
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
 // backupOfAPool has one server, whose pool has tarn's own keys. It is backed up off-site and to a second pool.
 func backupOfAPool(s *site) {
 	s1, box := s.add("s1", 1, true), s.add("box", 9, true)
@@ -39,4 +46,48 @@ func continuesAfterRestore(s1 *server) {
 	s1.sh(allow + "; " + again)
 	s1.sh("echo restored >/tank/data/file; tarn replica resync 'tank/s1#usb' --wait; zfs list $(cat /root/marked)")
 	s1.sh("tarn file restore /usb/tank/data/file --to /var/tmp/restored; grep restored /var/tmp/restored")
+}
+
+// diskAlone loses the only server. A machine with another name brings its pool back from the disk, and goes on.
+func diskAlone(s *site) {
+	s1 := s.add("s1", 1, true)
+	s1.sh(`mkdir /var/disk; truncate -s 4G /var/disk/usb; zpool create usb /var/disk/usb; echo top >/tank/file
+		for d in home home/ann db app app/db swap; do zfs create tank/$d; echo $d >/tank/$d/file; done; tarn setup --pool tank --pool usb`)
+	s.says(s1.sh("tarn replicate -r tank --backup --to s1#usb --exclude tank/swap 2>&1"), "not copied: tank/swap")
+	s1.sh("tarn pool eject usb --now; echo marked >/tank/db/file; sync; tarn mark tank/db; tarn doctor; echo last >/tank/home/ann/file; sync")
+	s1.nightly()
+	disk := s1.sh("tar -C /var -cS disk")
+	s1.off()
+
+	s3 := s.add("s3", 3, true)
+	s3.feed("tar -C /var -x", disk)
+	s3.sh("tarn setup --pool tank")
+	s3.types("zpool import usb", "import", "import -d /var/disk")
+	s3.refuses("tarn recover --from usb", "tarn setup --pool usb")
+	s3.types("tarn setup --pool tank --pool usb")
+	s.says(s3.types("tarn recover --from usb"), "usb/tank")
+	s3.until("tarn status | grep 'tarn recover --from s3#usb'")
+	s3.refuses("tarn recover tank/app --from usb --into tank/marked --consistent", "no such state")
+	s.says(s3.types("tarn recover tank --from usb --into tank", "--into tank", "--into tank 2>&1 >/root/steps"), "tank/former-root")
+	s3.sh(`sh -e /root/steps; zfs mount -a; grep last /tank/home/ann/file; grep marked /tank/db/file; grep app/db /tank/app/db/file
+		zfs set mountpoint=/mnt/top tank/former-root; zfs set canmount=on tank/former-root
+		zfs mount -a; grep top /mnt/top/file; zfs get -H -p -r -o name,value guid usb/tank/home/ann >/root/before`)
+	s3.types("tarn allow-dataset -r usb/tank/home /usb/tank/home")
+	s3.types("tarn replicate -r tank/home --backup --to s1#usb --into usb/tank/home", "s1", "s3")
+	s3.sh(`echo next >/tank/home/ann/file; sync; tarn replica resync 'home/s3#usb' --wait
+		zfs get -H -p -r -o name,value guid usb/tank/home/ann | grep -xFf /root/before | diff - /root/before
+		tarn file restore /usb/tank/home/ann/file --to /var/tmp/file; grep next /var/tmp/file`)
+}
+
+// nightly installs the manual's units for a disk, and runs them once.
+func (v *server) nightly() {
+	page, err := os.ReadFile(filepath.Join(tree, "docs/use/second-pool.md"))
+	if err != nil {
+		v.t.Fatal(err)
+	}
+	for _, unit := range regexp.MustCompile("(?s)```ini\n# (\\S+)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		v.feed("cat >"+unit[1], strings.Replace(unit[2], "import", "import -d /var/disk", 1))
+	}
+	v.types("systemctl enable --now nightly-disk.timer")
+	v.site.says(v.sh("systemctl start nightly-disk.service; ! zpool list usb; journalctl -u nightly-disk.service"), "have all that was written before")
 }

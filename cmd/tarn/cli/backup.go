@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"io"
@@ -19,11 +18,11 @@ const backupLimits = "a backup is never promoted, reverted or served to clients;
 
 func (c *replicateCmd) printBackupPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
 	found := plan.GetPreview().GetFinding()
-	fmt.Fprintf(w, "%s on %s (%s) becomes the backup %s, of type %s:\n", c.Dataset, req.GetFromHost(), bytesText(found.GetUsedBytes()), req.GetName(), plan.GetShareType())
+	fmt.Fprintf(w, "%s on %s (%s) becomes the backup %s, of type %s:\n", c.Dataset, req.GetFromHost(), bytesText(copiedBytes(found)), req.GetName(), plan.GetShareType())
 	fmt.Fprintln(w, "  it gets snapshots, bookmarks and tarn's marks; its mounts and its other properties stay as they are")
 	fmt.Fprintf(w, "  %s\n", backupLimits)
 	if c.Recursive {
-		printTreePlan(w, found.GetTree())
+		printTreePlan(w, found.GetTree(), req.GetToHost())
 		fmt.Fprintln(w, "  leave out swap, Docker's layers and roots that are rolled back at boot: --exclude PATTERN, or `zfs set tarn:exclude=on DATASET`")
 	}
 	if found.GetVolumeCount() > 0 {
@@ -43,6 +42,13 @@ type arrival map[string]*tarnv1.RecordedDataset
 
 // names returns the datasets, parents first.
 func (all arrival) names() []string { return slices.Sorted(maps.Keys(all)) }
+
+// tops returns the topmost datasets below a pool.
+func (all arrival) tops() []string {
+	return slices.DeleteFunc(all.names(), func(name string) bool {
+		return !strings.Contains(name, "/") || strings.Count(name, "/") > 1 && all[path.Dir(name)] != nil
+	})
+}
 
 // isHarmless reports whether a recorded property makes nothing appear on a host, and makes no program act.
 func isHarmless(name string) bool {
@@ -75,7 +81,9 @@ func (all arrival) steps(harmless bool) (steps [][]string) {
 		}
 	}
 	for _, name := range resets {
-		steps = append(steps, []string{"inherit", "-r", name, names[0]})
+		for some := range slices.Chunk(all.tops(), namesPerCommand) {
+			steps = append(steps, append([]string{"inherit", "-r", name}, some...))
+		}
 	}
 	last := func(s string) int { return strings.Count(s[:min(len(s), 9)], zfs.PropCanMount+"=") } // before it, no other setting mounts
 	for _, assignment := range slices.SortedFunc(maps.Keys(having), func(a, b string) int { return cmp.Or(last(a)-last(b), strings.Compare(a, b)) }) {
@@ -91,14 +99,9 @@ const namesPerCommand = 100
 // setHarmless gives the datasets, which are on this machine, their harmless properties. It returns the steps that have failed.
 func (all arrival) setHarmless(w io.Writer) (failed [][]string) {
 	for _, args := range all.steps(true) {
-		var said []byte
-		cmd, err := zfs.Command("zfs", args)
-		if err == nil {
-			said, err = cmd.CombinedOutput()
-		}
-		if err != nil {
+		if _, err := runZFS(args...); err != nil {
 			failed = append(failed, args)
-			fmt.Fprintln(w, command.Printable(cmp.Or(string(bytes.TrimSpace(said)), err.Error())))
+			fmt.Fprintln(w, command.Printable(err.Error()))
 		}
 	}
 	return failed

@@ -210,10 +210,14 @@ func (a *app) reportUncloned(ctx context.Context, clone *tarnv1.Share) error {
 }
 
 // printTreePlan prints the part of the plan of replicate -r that concerns the datasets below the root.
-func printTreePlan(w io.Writer, tree *tarnv1.TreeSurvey) {
+func printTreePlan(w io.Writer, tree *tarnv1.TreeSurvey, to string) {
 	fmt.Fprintf(w, "  its group gets %s; datasets that are created below it later join, too\n", command.Plural(int(tree.GetFoundCount()), "member"))
 	if n := int(tree.GetExcludedCount()); n > 0 {
 		fmt.Fprintf(w, "  excluded: %s\n", command.Plural(n, "dataset"))
+	}
+	printLeftOut(w, "  ", tree.GetLeftOut(), to)
+	if n := int(tree.GetLeftOutCount()) - len(tree.GetLeftOut()); n > 0 {
+		fmt.Fprintf(w, "  not copied: %d more\n", n)
 	}
 	if n := int(tree.GetContainerCount()); n > 0 {
 		fmt.Fprintf(w, "  not copied, since they cannot be mounted and hold next to nothing: %s\n", command.Plural(n, "container"))
@@ -227,4 +231,27 @@ func printTreePlan(w io.Writer, tree *tarnv1.TreeSurvey) {
 	for _, obstacle := range tree.GetObstacles() {
 		fmt.Fprintf(w, "  a problem until it is excluded or corrected: %s\n", command.Printable(obstacle))
 	}
+}
+
+// printLeftOut names the datasets of a tree that its copy on the host to does not get, with the command that adds each.
+func printLeftOut(w io.Writer, indent string, all []*tarnv1.LeftOutDataset, to string) {
+	for _, d := range all {
+		why := "is excluded; `zfs set tarn:exclude=off " + shellWord(d.GetDataset()) + "` adds it"
+		if id := d.GetShareId(); id != "" {
+			why = "belongs to another share; `tarn replica create " + shellWord(id) + " --to " + to + "` copies that"
+		}
+		fmt.Fprintf(w, "%snot copied: %s (%s) %s\n", indent, command.Printable(d.GetDataset()), bytesText(d.GetUsedBytes()), command.Printable(why))
+	}
+}
+
+func leftOutBytes(all []*tarnv1.LeftOutDataset) (n int64) {
+	for _, d := range all {
+		n += d.GetUsedBytes()
+	}
+	return n
+}
+
+// copiedBytes returns the size of a dataset that is to be replicated, without the datasets that are left out.
+func copiedBytes(found *tarnv1.ManageFinding) int64 {
+	return max(0, found.GetUsedBytes()-leftOutBytes(found.GetTree().GetLeftOut()))
 }

@@ -327,7 +327,7 @@ func gibText(gib float64) string { return fmt.Sprintf("%.1f GiB", gib) }
 
 type poolCmd struct {
 	List  poolList           `cmd:"" help:"List pools."`
-	Eject local.PoolEjectCmd `cmd:"" help:"Finish the transfers to a pool of this machine that has only copies, such as a USB disk, and export it."`
+	Eject local.PoolEjectCmd `cmd:"" help:"Bring a pool of this machine that has only copies, such as a USB disk, up to date, and export it."`
 }
 
 type poolList struct {

@@ -39,7 +39,8 @@ type listedShare struct {
 	Oldest    time.Time `json:"oldest_state,omitzero"`
 	UsedBytes int64     `json:"used_bytes"`
 
-	share *tarnv1.Share
+	share   *tarnv1.Share
+	leftOut []*tarnv1.LeftOutDataset
 }
 
 type listedCopy struct {
@@ -103,6 +104,8 @@ func describeShare(s *tarnv1.Share, replicas []*tarnv1.Replica) listedShare {
 	for _, r := range replicas {
 		if row.addHistory(r); r.GetId() == s.GetFencing().GetOwnerReplicaId() || isActive(r) && row.Active == "" {
 			row.Dataset, row.Active, row.UsedBytes = datasetOf(r), display.PlaceAmong(r, replicas), r.GetObserved().GetUsedBytes()
+			row.leftOut = r.GetObserved().GetLeftOut()
+			row.UsedBytes = max(0, row.UsedBytes-leftOutBytes(row.leftOut))
 			continue
 		}
 		one := listedCopy{ID: r.GetId(), Host: placeOf(r.GetHost(), r.GetAvailabilityZone()), Pool: r.GetPool(), State: enumText(r.GetReplicaState())}
@@ -156,6 +159,11 @@ func (row *listedShare) addMembers(ctx context.Context, a *app, allProjects bool
 			}
 		}
 		err = cmp.Or(err, unlisted)
+	}
+	for _, d := range row.leftOut {
+		if hasMemberAbove(isMember, strings.TrimPrefix(d.GetDataset(), row.Dataset+"/")) {
+			row.UsedBytes = max(0, row.UsedBytes-d.GetUsedBytes())
+		}
 	}
 	return err
 }

@@ -3,11 +3,16 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
 	"tarn/controlplane/workflow"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -38,6 +43,50 @@ func (l localAPI) AwaitReady(ctx context.Context, name string, timeout time.Dura
 	return l.await(ctx, waitFlags{Timeout: timeout}, name, func(ctx context.Context) (progress, error) {
 		text := missing(ctx)
 		return progress{done: text == "", text: cmp.Or(text, "ready"), fraction: -1}, nil
+	})
+}
+
+// stuckAfter is how long a copy may go without a transfer before CatchUp gives up on it.
+const stuckAfter = time.Minute
+
+// CatchUp implements local.API.
+func (l localAPI) CatchUp(ctx context.Context, host, pool string) error {
+	if _, err := l.client(); err != nil {
+		return err
+	}
+	all, err := l.replicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, Host: host})
+	var left []string
+	for _, r := range slices.DeleteFunc(all, func(r *tarnv1.Replica) bool { return r.GetPool() != pool }) {
+		if s, unread := l.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()}); err == nil && s.GetMemberName() == "" {
+			_, err = l.api.Replicas.ResyncReplica(ctx, &tarnv1.GetRequest{Id: r.GetId()})
+			left, err = append(left, r.GetId()), cmp.Or(unread, err)
+		}
+	}
+	if err != nil || len(left) == 0 {
+		return cmp.Or(err, errors.New("the cluster has no copy on it"))
+	}
+	return l.awaitCopies(ctx, "pool "+pool, host, left)
+}
+
+// awaitCopies waits until replicas of a host are in sync, for as long as that host makes progress.
+func (l localAPI) awaitCopies(ctx context.Context, name, host string, left []string) error {
+	moved, waited := time.Now(), ""
+	return l.await(ctx, waitFlags{Timeout: math.MaxInt64}, name, func(ctx context.Context) (p progress, _ error) {
+		for ; len(left) > 0; left = left[1:] {
+			r, err := l.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: left[0]})
+			if p = syncProgress(progress{done: true, text: l.replicaName(ctx, left[0])}, r); err == nil && p.done {
+				continue
+			}
+			receiving, _ := l.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, Host: host, Receiving: true, Limit: 1})
+			if len(receiving.GetReplicas()) > 0 || p.text != waited {
+				moved, waited = time.Now(), p.text
+			}
+			if err == nil && time.Since(moved) > stuckAfter {
+				err = fmt.Errorf("%s: %s", p.text, cmp.Or(display.ReplicaError(r), "nothing arrives"))
+			}
+			return p, err
+		}
+		return progress{done: true, text: "is up to date"}, nil
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,20 +31,31 @@ type recoverFlags struct {
 	Newest  bool          `help:"Let each member of a group go on from its newest state, instead of from the newest moment that all have."`
 	DryRun  bool          `help:"Print the plan, and change nothing."`
 	Timeout time.Duration `help:"How long to wait for the data." default:"720h"`
+
+	// pool is set if the members of a backup are to lie directly below it.
+	pool string
 }
 
 type recoverCmd struct {
-	Name string `arg:"" help:"Name or id of a share, a group or a member, or the dataset of a copy."`
-	From string `required:"" help:"Host that has the copy, as HOST or HOST#POOL." placeholder:"HOST"`
-	Into string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former owner is known to be lost." placeholder:"DATASET"`
-	At   moment `help:"Make a new share whose history ends with the state at this time: ${times}." placeholder:"TIME"`
+	Name  string `arg:"" optional:"" help:"Name or id of a share, a group or a member, or the dataset of a copy. Without it, list the copies."`
+	From  string `required:"" help:"Host that has the copy, as HOST or HOST#POOL, or a pool of this machine." placeholder:"HOST"`
+	Into  string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former owner is known to be lost. For a backup it may be a pool." placeholder:"DATASET"`
+	Alone bool   `help:"Leave the datasets below it behind."`
+	At    moment `help:"Make a new share whose history ends with the state at this time: ${times}." placeholder:"TIME"`
 	consistentFlag
 	recoverFlags
 }
 
 // Run brings one share back, beside its owner if that is not known to be lost.
 func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
-	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true}
+	c.From = onThisHost(ctx, a, c.From)
+	if c.Name == "" {
+		return c.list(ctx, a)
+	}
+	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true, Alone: c.Alone}
+	if req.GetInto() != "" && !strings.Contains(req.GetInto(), "/") {
+		c.pool, req.Into = req.GetInto(), req.GetInto()+"/"+formerRoot
+	}
 	if c.At.name != "" {
 		id, err := a.shareID(ctx, c.Name)
 		if err = cmp.Or(err, c.At.lookUp(ctx, a, id)); err != nil {
@@ -61,6 +73,42 @@ func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 		}
 	}
 	return err
+}
+
+// onThisHost returns HOST#POOL for a pool of this machine, unless a host has that name. Other places stay as they are.
+func onThisHost(ctx context.Context, a *app, place string) string {
+	own, _ := agent.LoadConfig(install.AgentFile) // it has no name unless this machine is a storage host
+	imported, _ := install.ImportedPools(ctx)
+	if _, err := a.hostID(ctx, place); own.Name != "" && slices.Contains(imported, place) && connect.CodeOf(err) == connect.CodeNotFound {
+		return own.Name + "#" + place
+	}
+	return place
+}
+
+var storedView = view[*tarnv1.LeftCopy]{
+	id: (*tarnv1.LeftCopy).GetDataset,
+	list: []column[*tarnv1.LeftCopy]{
+		{"NAME", (*tarnv1.LeftCopy).GetName},
+		{"COPY", (*tarnv1.LeftCopy).GetDataset},
+		{"DATASETS", func(c *tarnv1.LeftCopy) string { return fmt.Sprint(c.GetDatasets()) }},
+		{"SIZE", func(c *tarnv1.LeftCopy) string { return bytesText(c.GetUsedBytes()) }},
+		{"NEWEST STATE", func(c *tarnv1.LeftCopy) string { return localText(c.GetNewestAt()) }},
+	},
+}
+
+// list prints the copies of the host or pool.
+func (c *recoverCmd) list(ctx context.Context, a *app) error {
+	own, _ := agent.LoadConfig(install.AgentFile)
+	from, _, _ := strings.Cut(c.From, "#")
+	plan, err := a.planRecovery(ctx, &tarnv1.RecoverSharesRequest{FromHost: c.From, ToHost: cmp.Or(c.To, own.Name, from), List: true})
+	if err != nil {
+		return err
+	}
+	for _, pool := range plan.GetAbsentPools() {
+		fmt.Fprintf(a.stderr, "pool %s is not imported, so its copies are not known\n", pool)
+	}
+	defer fmt.Fprintf(a.stderr, "`tarn recover NAME --from %s --into DATASET` brings one back\n", c.From)
+	return storedView.printList(a, a.stdout, plan.GetLeft())
 }
 
 type offsiteRecover struct {
@@ -91,11 +139,15 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	if err != nil {
 		return err
 	}
+	host, _, _ := strings.Cut(req.GetToHost(), "#")
+	here := host == own.Name && os.Geteuid() == 0
+	if err := c.checkPool(plan, here); err != nil {
+		return err
+	}
 	printRecovery(a.stderr, req, plan)
 	if c.DryRun && len(plan.GetShares()) > 0 {
 		printLeft(a.stderr, req, plan)
-		c.finishBackups(a, req, plan, own.Name)
-		return incomplete(req, plan)
+		return cmp.Or(c.finishBackups(a, host, plan, false), incomplete(req, plan))
 	}
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() == "" }) {
 		if plan, err = c.begin(ctx, a, own.Defaults(), req, plan); err != nil {
@@ -109,25 +161,13 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	if printLeft(a.stderr, req, plan); len(heirs) > 0 {
 		err = replicaView.printList(a, a.stdout, heirs)
 	}
-	c.finishBackups(a, req, plan, own.Name)
-	return cmp.Or(err, incomplete(req, plan))
-}
-
-// finishBackups prints the commands that make the recovered backups usable. Root runs the harmless ones if they have
-// arrived on this machine, whose name is here.
-func (c *recoverFlags) finishBackups(a *app, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery, here string) {
-	host, _, _ := strings.Cut(req.GetToHost(), "#")
-	for _, s := range plan.GetShares() {
-		all := arrival(s.GetRecorded())
-		if len(all) == 0 || s.GetObstacle() != "" && !c.DryRun {
-			continue
-		}
-		unset := all.steps(true)
-		if !c.DryRun && host == here && os.Geteuid() == 0 {
-			unset = all.setHarmless(a.stderr)
-		}
-		all.printNextSteps(a.stdout, host, unset)
+	if here && err == nil {
+		err = checkArrived(plan)
 	}
+	if err == nil {
+		err = c.finishBackups(a, host, plan, here)
+	}
+	return cmp.Or(err, incomplete(req, plan))
 }
 
 // restorePatience is how long hosts may take to report after a restore.
@@ -152,7 +192,7 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 		case i >= 0 && patient:
 			return progress{text: plan.GetShares()[i].GetObstacle(), fraction: -1}, nil
 		}
-		return progress{done: true, text: "is made"}, err
+		return progress{done: true, text: "ready"}, err
 	})
 	return plan, err
 }
@@ -177,7 +217,7 @@ func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req 
 		}
 	}
 	req.DryRun = false
-	a.SetPending("the shares come back all the same", "the same command goes on waiting")
+	a.SetPending("the recovery may have begun", "the same command begins it, or goes on waiting")
 	return a.api.Replicas.RecoverShares(ctx, req)
 }
 
@@ -196,10 +236,10 @@ func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.R
 			tarnv1.RecoveryKind_RECOVERY_KIND_NEW: "is a new share, without the former path, address and access rules", tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN: "is back, or on its way",
 		}[s.GetKind()]
 		if len(s.GetRecorded()) > 0 && s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_NEW {
-			verb = "comes back from a backup, and is no share afterwards"
+			verb = "comes back from the backup " + strconv.Quote(cmp.Or(firstRow(s).GetName(), s.GetName())) + ", and is no share afterwards"
 		}
 		fmt.Fprintf(w, "%q %s: %s with %s, %s\n", s.GetName(), verb, command.Plural(int(s.GetDatasets()), "dataset"), command.Plural(int(s.GetStates()), "state"), bytesText(s.GetUsedBytes()))
-		if s.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN {
+		if s.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN || s.GetObstacle() != "" {
 			printRecovered(w, req, s)
 		} else if req.GetBeside() && req.GetInto() == "" {
 			fmt.Fprintln(w, "  --into DATASET makes another share of the copy")
@@ -218,6 +258,7 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
 	}
 	fmt.Fprintf(w, "  it goes on from the state of %s\n", localText(s.GetMoment()))
+	printRows(w, s.GetRows())
 	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {
 		fmt.Fprintf(w, "  each dataset has its newest state at or before that time; the oldest of those is of %s\n", localText(first))
 	}
@@ -247,6 +288,7 @@ func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recov
 			tarnv1.LeftReason_LEFT_REASON_DIVERGENT: "a divergent copy", tarnv1.LeftReason_LEFT_REASON_FORMER: "a former share or member",
 			tarnv1.LeftReason_LEFT_REASON_OLDER: "an older copy", tarnv1.LeftReason_LEFT_REASON_UNLABELLED: "a copy without a description",
 			tarnv1.LeftReason_LEFT_REASON_BACKUP: "a backup", tarnv1.LeftReason_LEFT_REASON_NO_STATE: "a dataset without such a state, but",
+			tarnv1.LeftReason_LEFT_REASON_NOT_ASKED: "a dataset below it",
 		}[c.GetReason()]
 		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, localText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
 	}
@@ -263,12 +305,20 @@ func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
 			return fail(code, "%q is not back: %s", s.GetName(), command.Printable(s.GetObstacle())).next("repeat the command when that is mended")
 		}
 	}
+	var missing []string
+	for _, c := range plan.GetLeft() {
+		if c.GetMissing() {
+			missing = append(missing, c.GetName())
+		}
+	}
 	unlabelled := func(c *tarnv1.LeftCopy) bool { return c.GetReason() == tarnv1.LeftReason_LEFT_REASON_UNLABELLED }
 	elsewhere := func(lost *tarnv1.LeftCopy) bool { // its copy may be on another pool than that of its group
 		return lost.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY &&
 			(len(plan.GetAbsentPools()) > 0 || slices.ContainsFunc(plan.GetLeft(), func(c *tarnv1.LeftCopy) bool { return c != lost && c.GetName() == lost.GetName() }))
 	}
 	switch {
+	case len(missing) > 0:
+		return fail(exitRefused, "the recovery lacks %s", command.SomeOf(missing)).next("the lines above have a command for each")
 	case slices.ContainsFunc(plan.GetLeft(), elsewhere):
 		return fail(exitRefused, "some lost shares are not back").next("import the pools, or run the commands above")
 	case len(plan.GetShares()) == 0:

@@ -197,10 +197,10 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	p := plan.GetPreview()
 	found := p.GetFinding()
 	fmt.Fprintf(w, "%s on %s (%s, %s) becomes the share %s, of type %s:\n",
-		c.Dataset, req.GetFromHost(), bytesText(found.GetUsedBytes()), command.Plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), plan.GetShareType())
+		c.Dataset, req.GetFromHost(), bytesText(copiedBytes(found)), command.Plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), plan.GetShareType())
 	fmt.Fprintf(w, "  %s\n", adoptionText(found))
 	if c.Recursive {
-		printTreePlan(w, found.GetTree())
+		printTreePlan(w, found.GetTree(), req.GetToHost())
 	} else if plan.GetNoQuota() || plan.GetShareType() == workflow.UnlimitedType {
 		fmt.Fprintln(w, "  it gets no quota")
 	} else {
@@ -299,11 +299,11 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	if host, _, _ := strings.Cut(to, "#"); c.Backup {
 		fmt.Fprintf(w, "  the copy %s is never mounted, and its volumes have no devices\n", cmp.Or(req.GetInto(), req.GetCopy()))
 		if host == req.GetFromHost() {
-			fmt.Fprintf(w, "  it may be away for a day, and protects from the loss of a pool, but not from that of %s\n", host)
+			fmt.Fprintf(w, "  it may be away for a day, and protects from the loss of a pool, but not from that of %s unless it is unplugged\n", host)
 		}
 	} else if host == req.GetFromHost() {
 		fmt.Fprintf(w, "  the local copy %s may be away for a day, and is mounted only by a promotion\n", cmp.Or(req.GetInto(), req.GetCopy()))
-		fmt.Fprintf(w, "  it protects from the loss of a pool, but not from that of %s\n", host)
+		fmt.Fprintf(w, "  it protects from the loss of a pool, but not from that of %s unless it is unplugged\n", host)
 	} else if c.Recursive {
 		fmt.Fprintf(w, "  the copies are below %s, and are mounted only by a promotion\n", cmp.Or(req.GetInto(), req.GetCopy()))
 	} else if at := plan.GetPreview().GetFinding().GetPath(); at != "" {

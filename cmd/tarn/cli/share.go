@@ -252,5 +252,14 @@ func (c *shareShow) Run(ctx context.Context, a *app, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return shareView.watchOne(ctx, a, c.watchFlags, id, api.Shares.GetShare)
+	var shown *tarnv1.Share
+	err = shareView.watchOne(ctx, a, c.watchFlags, id, func(ctx context.Context, req *tarnv1.GetRequest) (_ *tarnv1.Share, err error) {
+		shown, err = api.Shares.GetShare(ctx, req)
+		return shown, err
+	})
+	if err == nil && shown.GetTree() != nil && a.Output == "table" && !a.Quiet {
+		owner, _ := api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: shown.GetFencing().GetOwnerReplicaId()}) // the share is shown all the same
+		printLeftOut(a.stdout, "", owner.GetObserved().GetLeftOut(), "HOST")
+	}
+	return err
 }

@@ -32,6 +32,8 @@ type API interface {
 	EnsureDefaultShareType(ctx context.Context) (*tarnv1.ShareType, error)
 	// AwaitReady polls missing until it returns "", and shows its other results as the progress of name.
 	AwaitReady(ctx context.Context, name string, timeout time.Duration, missing func(context.Context) string) error
+	// CatchUp waits until the copies on a pool have all that was written before the call. It gives up on a copy that fails.
+	CatchUp(ctx context.Context, host, pool string) error
 	// NextStep returns advice on how to resolve err, or "".
 	NextStep(err error) string
 }

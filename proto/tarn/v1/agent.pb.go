@@ -4775,8 +4775,12 @@ type StoredCopy struct {
 	// Its state at the time of the question, if it has one.
 	AtTime *RecoveryGoal `protobuf:"bytes,430,opt,name=at_time,json=atTime,proto3" json:"at_time,omitempty"`
 	// Set for the copy of a backup. group_id is from its marks.
-	Recorded      *RecordedDataset `protobuf:"bytes,431,opt,name=recorded,proto3" json:"recorded,omitempty"`
-	GroupId       string           `protobuf:"bytes,432,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Recorded *RecordedDataset       `protobuf:"bytes,431,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	GroupId  string                 `protobuf:"bytes,432,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	OldestAt *timestamppb.Timestamp `protobuf:"bytes,440,opt,name=oldest_at,json=oldestAt,proto3" json:"oldest_at,omitempty"`
+	// For a divergent copy: when it was put aside, and the name that it had.
+	AsideAt       *timestamppb.Timestamp `protobuf:"bytes,441,opt,name=aside_at,json=asideAt,proto3" json:"aside_at,omitempty"`
+	FormerDataset string                 `protobuf:"bytes,442,opt,name=former_dataset,json=formerDataset,proto3" json:"former_dataset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4947,6 +4951,27 @@ func (x *StoredCopy) GetRecorded() *RecordedDataset {
 func (x *StoredCopy) GetGroupId() string {
 	if x != nil {
 		return x.GroupId
+	}
+	return ""
+}
+
+func (x *StoredCopy) GetOldestAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OldestAt
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetAsideAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AsideAt
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetFormerDataset() string {
+	if x != nil {
+		return x.FormerDataset
 	}
 	return ""
 }
@@ -5374,7 +5399,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"consistent\"^\n" +
 	"\fCopiesAnswer\x12+\n" +
 	"\x06copies\x18\x01 \x03(\v2\x13.tarn.v1.StoredCopyR\x06copies\x12!\n" +
-	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xc1\x05\n" +
+	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xdb\x06\n" +
 	"\n" +
 	"StoredCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
@@ -5399,7 +5424,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04keep\x18\x11 \x01(\tR\x04keep\x12/\n" +
 	"\aat_time\x18\xae\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x06atTime\x125\n" +
 	"\brecorded\x18\xaf\x03 \x01(\v2\x18.tarn.v1.RecordedDatasetR\brecorded\x12\x1a\n" +
-	"\bgroup_id\x18\xb0\x03 \x01(\tR\agroupId*W\n" +
+	"\bgroup_id\x18\xb0\x03 \x01(\tR\agroupId\x128\n" +
+	"\toldest_at\x18\xb8\x03 \x01(\v2\x1a.google.protobuf.TimestampR\boldestAt\x126\n" +
+	"\baside_at\x18\xb9\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aasideAt\x12&\n" +
+	"\x0eformer_dataset\x18\xba\x03 \x01(\tR\rformerDataset*W\n" +
 	"\n" +
 	"BackupPart\x12\x1b\n" +
 	"\x17BACKUP_PART_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -5628,21 +5656,23 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	59,  // 108: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
 	79,  // 109: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
 	80,  // 110: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	5,   // 111: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 112: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	19,  // 113: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	40,  // 114: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 115: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 116: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 117: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	20,  // 118: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	42,  // 119: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 120: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	116, // [116:121] is the sub-list for method output_type
-	111, // [111:116] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	59,  // 111: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	59,  // 112: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	5,   // 113: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 114: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	19,  // 115: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	40,  // 116: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 117: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 118: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 119: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	20,  // 120: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	42,  // 121: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 122: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	118, // [118:123] is the sub-list for method output_type
+	113, // [113:118] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

@@ -215,6 +215,8 @@ const (
 	LeftReason_LEFT_REASON_BACKUP LeftReason = 6
 	// It is of a member that has no state of the requested time.
 	LeftReason_LEFT_REASON_NO_STATE LeftReason = 7
+	// It was not asked for: the request has alone or list.
+	LeftReason_LEFT_REASON_NOT_ASKED LeftReason = 8
 )
 
 // Enum value maps for LeftReason.
@@ -228,6 +230,7 @@ var (
 		5: "LEFT_REASON_NO_COPY",
 		6: "LEFT_REASON_BACKUP",
 		7: "LEFT_REASON_NO_STATE",
+		8: "LEFT_REASON_NOT_ASKED",
 	}
 	LeftReason_value = map[string]int32{
 		"LEFT_REASON_UNSPECIFIED": 0,
@@ -238,6 +241,7 @@ var (
 		"LEFT_REASON_NO_COPY":     5,
 		"LEFT_REASON_BACKUP":      6,
 		"LEFT_REASON_NO_STATE":    7,
+		"LEFT_REASON_NOT_ASKED":   8,
 	}
 )
 
@@ -3583,7 +3587,11 @@ type RecoverSharesRequest struct {
 	// With one name: make a new share that ends with the newest state at or before this time.
 	At *timestamppb.Timestamp `protobuf:"bytes,430,opt,name=at,proto3" json:"at,omitempty"`
 	// With at: choose only among the states that `tarn mark` has taken.
-	Consistent    bool `protobuf:"varint,431,opt,name=consistent,proto3" json:"consistent,omitempty"`
+	Consistent bool `protobuf:"varint,431,opt,name=consistent,proto3" json:"consistent,omitempty"`
+	// A member comes back without the members below it.
+	Alone bool `protobuf:"varint,440,opt,name=alone,proto3" json:"alone,omitempty"`
+	// Change nothing, and return each share, group and backup of which the host has a copy in Recovery.left.
+	List          bool `protobuf:"varint,441,opt,name=list,proto3" json:"list,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3681,6 +3689,20 @@ func (x *RecoverSharesRequest) GetConsistent() bool {
 	return false
 }
 
+func (x *RecoverSharesRequest) GetAlone() bool {
+	if x != nil {
+		return x.Alone
+	}
+	return false
+}
+
+func (x *RecoverSharesRequest) GetList() bool {
+	if x != nil {
+		return x.List
+	}
+	return false
+}
+
 // Recovery is the plan of a recovery.
 type Recovery struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -3770,7 +3792,9 @@ type RecoveredShare struct {
 	// and leaves them read-only and without mountpoints.
 	Recorded map[string]*RecordedDataset `protobuf:"bytes,430,rep,name=recorded,proto3" json:"recorded,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// With a requested time: that of the oldest among the states at which the datasets end.
-	Earliest      *timestamppb.Timestamp `protobuf:"bytes,431,opt,name=earliest,proto3" json:"earliest,omitempty"`
+	Earliest *timestamppb.Timestamp `protobuf:"bytes,431,opt,name=earliest,proto3" json:"earliest,omitempty"`
+	// The datasets that come back, parents first.
+	Rows          []*RecoveredDataset `protobuf:"bytes,440,rep,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3917,21 +3941,106 @@ func (x *RecoveredShare) GetEarliest() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *RecoveredShare) GetRows() []*RecoveredDataset {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+// RecoveredDataset is one dataset of a recovery.
+type RecoveredDataset struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of its share or member, or of its source.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its name on the receiving host. Empty unless it is in place.
+	Dataset string `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// The state that it ends with. The GUID is 0 unless the request has a time.
+	State *RecoveryGoal `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	// Without the datasets below it.
+	UsedBytes     int64 `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveredDataset) Reset() {
+	*x = RecoveredDataset{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveredDataset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveredDataset) ProtoMessage() {}
+
+func (x *RecoveredDataset) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveredDataset.ProtoReflect.Descriptor instead.
+func (*RecoveredDataset) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *RecoveredDataset) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RecoveredDataset) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *RecoveredDataset) GetState() *RecoveryGoal {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *RecoveredDataset) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
 // LeftCopy is a copy that a recovery leaves behind.
 type LeftCopy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Empty with LEFT_REASON_NO_COPY.
-	Dataset       string                 `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	Reason        LeftReason             `protobuf:"varint,3,opt,name=reason,proto3,enum=tarn.v1.LeftReason" json:"reason,omitempty"`
-	NewestAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=newest_at,json=newestAt,proto3" json:"newest_at,omitempty"`
+	Dataset  string                 `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Reason   LeftReason             `protobuf:"varint,3,opt,name=reason,proto3,enum=tarn.v1.LeftReason" json:"reason,omitempty"`
+	NewestAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=newest_at,json=newestAt,proto3" json:"newest_at,omitempty"`
+	// The dataset was at or below the requested name at the requested time, so the recovery is incomplete without it.
+	Missing bool `protobuf:"varint,440,opt,name=missing,proto3" json:"missing,omitempty"`
+	// With RecoverSharesRequest.list: the number of datasets, with the members, and their size.
+	Datasets      int32 `protobuf:"varint,441,opt,name=datasets,proto3" json:"datasets,omitempty"`
+	UsedBytes     int64 `protobuf:"varint,442,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LeftCopy) Reset() {
 	*x = LeftCopy{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4052,7 @@ func (x *LeftCopy) String() string {
 func (*LeftCopy) ProtoMessage() {}
 
 func (x *LeftCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4065,7 @@ func (x *LeftCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftCopy.ProtoReflect.Descriptor instead.
 func (*LeftCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LeftCopy) GetName() string {
@@ -3987,6 +4096,27 @@ func (x *LeftCopy) GetNewestAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *LeftCopy) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *LeftCopy) GetDatasets() int32 {
+	if x != nil {
+		return x.Datasets
+	}
+	return 0
+}
+
+func (x *LeftCopy) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
 type SetReplicaKeepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4000,7 +4130,7 @@ type SetReplicaKeepRequest struct {
 
 func (x *SetReplicaKeepRequest) Reset() {
 	*x = SetReplicaKeepRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4142,7 @@ func (x *SetReplicaKeepRequest) String() string {
 func (*SetReplicaKeepRequest) ProtoMessage() {}
 
 func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4155,7 @@ func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaKeepRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicaKeepRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetReplicaKeepRequest) GetId() string {
@@ -4071,7 +4201,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4213,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4226,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListReplicasRequest) GetLimit() int32 {
@@ -4187,7 +4317,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4199,7 +4329,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4212,7 +4342,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -4260,7 +4390,7 @@ type PromoteReplicaRequest struct {
 
 func (x *PromoteReplicaRequest) Reset() {
 	*x = PromoteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4402,7 @@ func (x *PromoteReplicaRequest) String() string {
 func (*PromoteReplicaRequest) ProtoMessage() {}
 
 func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4415,7 @@ func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PromoteReplicaRequest) GetId() string {
@@ -4349,7 +4479,7 @@ type PromoteReplicaResponse struct {
 
 func (x *PromoteReplicaResponse) Reset() {
 	*x = PromoteReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4491,7 @@ func (x *PromoteReplicaResponse) String() string {
 func (*PromoteReplicaResponse) ProtoMessage() {}
 
 func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4504,7 @@ func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PromoteReplicaResponse) GetReplica() *Replica {
@@ -4415,7 +4545,7 @@ type PromotionPreview struct {
 
 func (x *PromotionPreview) Reset() {
 	*x = PromotionPreview{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4427,7 +4557,7 @@ func (x *PromotionPreview) String() string {
 func (*PromotionPreview) ProtoMessage() {}
 
 func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4440,7 +4570,7 @@ func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionPreview.ProtoReflect.Descriptor instead.
 func (*PromotionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PromotionPreview) GetObstacle() string {
@@ -4483,7 +4613,7 @@ type GetPromotionRequest struct {
 
 func (x *GetPromotionRequest) Reset() {
 	*x = GetPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4495,7 +4625,7 @@ func (x *GetPromotionRequest) String() string {
 func (*GetPromotionRequest) ProtoMessage() {}
 
 func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4508,7 +4638,7 @@ func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPromotionRequest.ProtoReflect.Descriptor instead.
 func (*GetPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetPromotionRequest) GetOpId() string {
@@ -4542,7 +4672,7 @@ type ListPromotionsRequest struct {
 
 func (x *ListPromotionsRequest) Reset() {
 	*x = ListPromotionsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4554,7 +4684,7 @@ func (x *ListPromotionsRequest) String() string {
 func (*ListPromotionsRequest) ProtoMessage() {}
 
 func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4567,7 +4697,7 @@ func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsRequest.ProtoReflect.Descriptor instead.
 func (*ListPromotionsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListPromotionsRequest) GetShareId() string {
@@ -4593,7 +4723,7 @@ type ListPromotionsResponse struct {
 
 func (x *ListPromotionsResponse) Reset() {
 	*x = ListPromotionsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4605,7 +4735,7 @@ func (x *ListPromotionsResponse) String() string {
 func (*ListPromotionsResponse) ProtoMessage() {}
 
 func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4618,7 +4748,7 @@ func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsResponse.ProtoReflect.Descriptor instead.
 func (*ListPromotionsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListPromotionsResponse) GetPromotions() []*Promotion {
@@ -4638,7 +4768,7 @@ type CancelPromotionRequest struct {
 
 func (x *CancelPromotionRequest) Reset() {
 	*x = CancelPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4650,7 +4780,7 @@ func (x *CancelPromotionRequest) String() string {
 func (*CancelPromotionRequest) ProtoMessage() {}
 
 func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4663,7 +4793,7 @@ func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotionRequest.ProtoReflect.Descriptor instead.
 func (*CancelPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CancelPromotionRequest) GetShareId() string {
@@ -4691,7 +4821,7 @@ type DeleteReplicaRequest struct {
 
 func (x *DeleteReplicaRequest) Reset() {
 	*x = DeleteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4703,7 +4833,7 @@ func (x *DeleteReplicaRequest) String() string {
 func (*DeleteReplicaRequest) ProtoMessage() {}
 
 func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4716,7 +4846,7 @@ func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteReplicaRequest) GetId() string {
@@ -4750,7 +4880,7 @@ type UnmanageReplicaRequest struct {
 
 func (x *UnmanageReplicaRequest) Reset() {
 	*x = UnmanageReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4762,7 +4892,7 @@ func (x *UnmanageReplicaRequest) String() string {
 func (*UnmanageReplicaRequest) ProtoMessage() {}
 
 func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4775,7 +4905,7 @@ func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *UnmanageReplicaRequest) GetId() string {
@@ -4810,7 +4940,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4822,7 +4952,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4835,7 +4965,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CreateSnapshotRequest) GetId() string {
@@ -4902,7 +5032,7 @@ type ManageSnapshotRequest struct {
 
 func (x *ManageSnapshotRequest) Reset() {
 	*x = ManageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4914,7 +5044,7 @@ func (x *ManageSnapshotRequest) String() string {
 func (*ManageSnapshotRequest) ProtoMessage() {}
 
 func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4927,7 +5057,7 @@ func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*ManageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ManageSnapshotRequest) GetId() string {
@@ -4982,7 +5112,7 @@ type UnmanageSnapshotRequest struct {
 
 func (x *UnmanageSnapshotRequest) Reset() {
 	*x = UnmanageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5124,7 @@ func (x *UnmanageSnapshotRequest) String() string {
 func (*UnmanageSnapshotRequest) ProtoMessage() {}
 
 func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5137,7 @@ func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UnmanageSnapshotRequest) GetId() string {
@@ -5039,7 +5169,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5051,7 +5181,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5064,7 +5194,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListSnapshotsRequest) GetLimit() int32 {
@@ -5127,7 +5257,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5269,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5282,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -5189,7 +5319,7 @@ type UpdateSnapshotRequest struct {
 
 func (x *UpdateSnapshotRequest) Reset() {
 	*x = UpdateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5201,7 +5331,7 @@ func (x *UpdateSnapshotRequest) String() string {
 func (*UpdateSnapshotRequest) ProtoMessage() {}
 
 func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5214,7 +5344,7 @@ func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UpdateSnapshotRequest) GetId() string {
@@ -5263,7 +5393,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5405,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5288,7 +5418,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteSnapshotRequest) GetId() string {
@@ -5318,7 +5448,7 @@ type ListSnapshotInstancesRequest struct {
 
 func (x *ListSnapshotInstancesRequest) Reset() {
 	*x = ListSnapshotInstancesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5330,7 +5460,7 @@ func (x *ListSnapshotInstancesRequest) String() string {
 func (*ListSnapshotInstancesRequest) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5343,7 +5473,7 @@ func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListSnapshotInstancesRequest) GetLimit() int32 {
@@ -5391,7 +5521,7 @@ type ListSnapshotInstancesResponse struct {
 
 func (x *ListSnapshotInstancesResponse) Reset() {
 	*x = ListSnapshotInstancesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5403,7 +5533,7 @@ func (x *ListSnapshotInstancesResponse) String() string {
 func (*ListSnapshotInstancesResponse) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5416,7 +5546,7 @@ func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListSnapshotInstancesResponse) GetSnapshotInstances() []*SnapshotInstance {
@@ -5452,7 +5582,7 @@ type AllowAccessRequest struct {
 
 func (x *AllowAccessRequest) Reset() {
 	*x = AllowAccessRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5594,7 @@ func (x *AllowAccessRequest) String() string {
 func (*AllowAccessRequest) ProtoMessage() {}
 
 func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5607,7 @@ func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccessRequest.ProtoReflect.Descriptor instead.
 func (*AllowAccessRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AllowAccessRequest) GetId() string {
@@ -5551,7 +5681,7 @@ type CreateLockRequest struct {
 
 func (x *CreateLockRequest) Reset() {
 	*x = CreateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5563,7 +5693,7 @@ func (x *CreateLockRequest) String() string {
 func (*CreateLockRequest) ProtoMessage() {}
 
 func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5576,7 +5706,7 @@ func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
 func (*CreateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CreateLockRequest) GetId() string {
@@ -5628,7 +5758,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5640,7 +5770,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5653,7 +5783,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListLocksRequest) GetLimit() int32 {
@@ -5701,7 +5831,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5713,7 +5843,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5726,7 +5856,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListLocksResponse) GetLocks() []*Lock {
@@ -5755,7 +5885,7 @@ type UpdateLockRequest struct {
 
 func (x *UpdateLockRequest) Reset() {
 	*x = UpdateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5767,7 +5897,7 @@ func (x *UpdateLockRequest) String() string {
 func (*UpdateLockRequest) ProtoMessage() {}
 
 func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5780,7 +5910,7 @@ func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
 func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *UpdateLockRequest) GetId() string {
@@ -5814,7 +5944,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5826,7 +5956,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5839,7 +5969,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -5865,7 +5995,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5877,7 +6007,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5890,7 +6020,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -5912,7 +6042,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5924,7 +6054,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5937,7 +6067,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -5974,7 +6104,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5986,7 +6116,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5999,7 +6129,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -6035,7 +6165,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6047,7 +6177,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6060,7 +6190,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -6107,7 +6237,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6119,7 +6249,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6132,7 +6262,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -6201,7 +6331,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6343,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6356,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -6259,7 +6389,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6271,7 +6401,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6284,7 +6414,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -6330,7 +6460,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6342,7 +6472,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6355,7 +6485,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -6406,7 +6536,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6418,7 +6548,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6431,7 +6561,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -6570,7 +6700,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6582,7 +6712,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6595,7 +6725,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -6641,7 +6771,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6653,7 +6783,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6666,7 +6796,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -6715,7 +6845,7 @@ type ReplicaRetention struct {
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6727,7 +6857,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6740,7 +6870,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -6807,7 +6937,7 @@ type GetShareHistoryRequest struct {
 
 func (x *GetShareHistoryRequest) Reset() {
 	*x = GetShareHistoryRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6819,7 +6949,7 @@ func (x *GetShareHistoryRequest) String() string {
 func (*GetShareHistoryRequest) ProtoMessage() {}
 
 func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6832,7 +6962,7 @@ func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetShareHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GetShareHistoryRequest) GetId() string {
@@ -6878,7 +7008,7 @@ type ShareHistory struct {
 
 func (x *ShareHistory) Reset() {
 	*x = ShareHistory{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6890,7 +7020,7 @@ func (x *ShareHistory) String() string {
 func (*ShareHistory) ProtoMessage() {}
 
 func (x *ShareHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6903,7 +7033,7 @@ func (x *ShareHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareHistory.ProtoReflect.Descriptor instead.
 func (*ShareHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ShareHistory) GetShareId() string {
@@ -6950,7 +7080,7 @@ type HistorySource struct {
 
 func (x *HistorySource) Reset() {
 	*x = HistorySource{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6962,7 +7092,7 @@ func (x *HistorySource) String() string {
 func (*HistorySource) ProtoMessage() {}
 
 func (x *HistorySource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6975,7 +7105,7 @@ func (x *HistorySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySource.ProtoReflect.Descriptor instead.
 func (*HistorySource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *HistorySource) GetReplicaId() string {
@@ -7026,7 +7156,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7038,7 +7168,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7051,7 +7181,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -7093,7 +7223,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7105,7 +7235,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7118,7 +7248,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -7146,7 +7276,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7288,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7301,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -7199,7 +7329,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7211,7 +7341,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7224,7 +7354,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -7251,7 +7381,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[92]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7393,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[92]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7406,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{92}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -7298,7 +7428,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[93]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7310,7 +7440,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[93]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7323,7 +7453,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{93}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -7353,7 +7483,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[94]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7365,7 +7495,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[94]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7378,7 +7508,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{94}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -7414,7 +7544,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[95]
+	mi := &file_tarn_v1_shares_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7426,7 +7556,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[95]
+	mi := &file_tarn_v1_shares_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7439,7 +7569,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{95}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -7806,7 +7936,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x15RecoverReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x8d\x02\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xb9\x02\n" +
 	"\x14RecoverSharesRequest\x12\x1b\n" +
 	"\tfrom_host\x18\x01 \x01(\tR\bfromHost\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x17\n" +
@@ -7818,11 +7948,13 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x02at\x18\xae\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1f\n" +
 	"\n" +
 	"consistent\x18\xaf\x03 \x01(\bR\n" +
-	"consistent\"\x85\x01\n" +
+	"consistent\x12\x15\n" +
+	"\x05alone\x18\xb8\x03 \x01(\bR\x05alone\x12\x13\n" +
+	"\x04list\x18\xb9\x03 \x01(\bR\x04list\"\x85\x01\n" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
-	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xfb\x04\n" +
+	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xab\x05\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -7841,15 +7973,26 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bobstacle\x18\r \x01(\tR\bobstacle\x12\x14\n" +
 	"\x05waits\x18\x0e \x01(\bR\x05waits\x12B\n" +
 	"\brecorded\x18\xae\x03 \x03(\v2%.tarn.v1.RecoveredShare.RecordedEntryR\brecorded\x127\n" +
-	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x1aU\n" +
+	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x12.\n" +
+	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\x9e\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\x8c\x01\n" +
+	"\x10RecoveredDataset\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
+	"\x05state\x18\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x05state\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x04 \x01(\x03R\tusedBytes\"\xf6\x01\n" +
 	"\bLeftCopy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
 	"\x06reason\x18\x03 \x01(\x0e2\x13.tarn.v1.LeftReasonR\x06reason\x127\n" +
-	"\tnewest_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnewestAt\"N\n" +
+	"\tnewest_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnewestAt\x12\x19\n" +
+	"\amissing\x18\xb8\x03 \x01(\bR\amissing\x12\x1b\n" +
+	"\bdatasets\x18\xb9\x03 \x01(\x05R\bdatasets\x12\x1e\n" +
+	"\n" +
+	"used_bytes\x18\xba\x03 \x01(\x03R\tusedBytes\"N\n" +
 	"\x15SetReplicaKeepRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x11\n" +
@@ -8155,7 +8298,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x12RECOVERY_KIND_LOST\x10\x01\x12\x17\n" +
 	"\x13RECOVERY_KIND_FOUND\x10\x02\x12\x15\n" +
 	"\x11RECOVERY_KIND_NEW\x10\x03\x12\x17\n" +
-	"\x13RECOVERY_KIND_BEGUN\x10\x04*\xda\x01\n" +
+	"\x13RECOVERY_KIND_BEGUN\x10\x04*\xf5\x01\n" +
 	"\n" +
 	"LeftReason\x12\x1b\n" +
 	"\x17LEFT_REASON_UNSPECIFIED\x10\x00\x12\x19\n" +
@@ -8165,7 +8308,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x16LEFT_REASON_UNLABELLED\x10\x04\x12\x17\n" +
 	"\x13LEFT_REASON_NO_COPY\x10\x05\x12\x16\n" +
 	"\x12LEFT_REASON_BACKUP\x10\x06\x12\x18\n" +
-	"\x14LEFT_REASON_NO_STATE\x10\a2\xcc\x06\n" +
+	"\x14LEFT_REASON_NO_STATE\x10\a\x12\x19\n" +
+	"\x15LEFT_REASON_NOT_ASKED\x10\b2\xcc\x06\n" +
 	"\x10ShareTypeService\x12F\n" +
 	"\x0fCreateShareType\x12\x1f.tarn.v1.CreateShareTypeRequest\x1a\x12.tarn.v1.ShareType\x127\n" +
 	"\fGetShareType\x12\x13.tarn.v1.GetRequest\x1a\x12.tarn.v1.ShareType\x12Q\n" +
@@ -8285,7 +8429,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
@@ -8336,408 +8480,412 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*RecoverSharesRequest)(nil),          // 46: tarn.v1.RecoverSharesRequest
 	(*Recovery)(nil),                      // 47: tarn.v1.Recovery
 	(*RecoveredShare)(nil),                // 48: tarn.v1.RecoveredShare
-	(*LeftCopy)(nil),                      // 49: tarn.v1.LeftCopy
-	(*SetReplicaKeepRequest)(nil),         // 50: tarn.v1.SetReplicaKeepRequest
-	(*ListReplicasRequest)(nil),           // 51: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 52: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 53: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 54: tarn.v1.PromoteReplicaResponse
-	(*PromotionPreview)(nil),              // 55: tarn.v1.PromotionPreview
-	(*GetPromotionRequest)(nil),           // 56: tarn.v1.GetPromotionRequest
-	(*ListPromotionsRequest)(nil),         // 57: tarn.v1.ListPromotionsRequest
-	(*ListPromotionsResponse)(nil),        // 58: tarn.v1.ListPromotionsResponse
-	(*CancelPromotionRequest)(nil),        // 59: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 60: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 61: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 62: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 63: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 64: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 65: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 66: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 67: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 68: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 69: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 70: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 71: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 72: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 73: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 74: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 75: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 76: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 77: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 78: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 79: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 80: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 81: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 82: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 83: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 84: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 85: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 86: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 87: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 88: tarn.v1.ReplicaRetention
-	(*GetShareHistoryRequest)(nil),        // 89: tarn.v1.GetShareHistoryRequest
-	(*ShareHistory)(nil),                  // 90: tarn.v1.ShareHistory
-	(*HistorySource)(nil),                 // 91: tarn.v1.HistorySource
-	(*ListDivergentCopiesRequest)(nil),    // 92: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 93: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 94: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 95: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 96: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 97: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 98: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 99: tarn.v1.PurgeDivergentCopyRequest
-	nil,                                   // 100: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 101: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 102: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 103: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 104: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 105: tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	nil,                                   // 106: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 107: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 108: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 109: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 110: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 111: tarn.v1.RecoveredShare.RecordedEntry
-	nil,                                   // 112: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 113: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 114: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 115: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 116: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 117: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 118: tarn.v1.Tree
-	(*WantedCopy)(nil),                    // 119: tarn.v1.WantedCopy
-	(*durationpb.Duration)(nil),           // 120: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 121: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 122: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 123: tarn.v1.Share
-	(*AccessRule)(nil),                    // 124: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 125: tarn.v1.Replica
-	(Status)(0),                           // 126: tarn.v1.Status
-	(*FieldViolation)(nil),                // 127: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 128: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 129: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 130: tarn.v1.Offsite
-	(*Consent)(nil),                       // 131: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 132: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 133: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 134: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 135: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 136: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 137: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 138: tarn.v1.LockAction
-	(*Lock)(nil),                          // 139: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 140: tarn.v1.UserMessage
-	(*Host)(nil),                          // 141: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 142: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 143: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 144: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 145: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 146: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 147: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 148: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 149: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 150: tarn.v1.DivergentDetail
+	(*RecoveredDataset)(nil),              // 49: tarn.v1.RecoveredDataset
+	(*LeftCopy)(nil),                      // 50: tarn.v1.LeftCopy
+	(*SetReplicaKeepRequest)(nil),         // 51: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 52: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 53: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 54: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 55: tarn.v1.PromoteReplicaResponse
+	(*PromotionPreview)(nil),              // 56: tarn.v1.PromotionPreview
+	(*GetPromotionRequest)(nil),           // 57: tarn.v1.GetPromotionRequest
+	(*ListPromotionsRequest)(nil),         // 58: tarn.v1.ListPromotionsRequest
+	(*ListPromotionsResponse)(nil),        // 59: tarn.v1.ListPromotionsResponse
+	(*CancelPromotionRequest)(nil),        // 60: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 61: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 62: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 63: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 64: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 65: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 66: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 67: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 68: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 69: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 70: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 71: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 72: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 73: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 74: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 75: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 76: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 77: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 78: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 79: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 80: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 81: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 82: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 83: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 84: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 85: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 86: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 87: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 88: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 89: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 90: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 91: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 92: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 93: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 94: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 95: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 96: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 97: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 98: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 99: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 100: tarn.v1.PurgeDivergentCopyRequest
+	nil,                                   // 101: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 102: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 103: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 104: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 105: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 106: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 107: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 108: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 109: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 110: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 111: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 112: tarn.v1.RecoveredShare.RecordedEntry
+	nil,                                   // 113: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 114: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 115: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 116: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 117: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 118: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 119: tarn.v1.Tree
+	(*WantedCopy)(nil),                    // 120: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 121: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 122: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 123: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 124: tarn.v1.Share
+	(*AccessRule)(nil),                    // 125: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 126: tarn.v1.Replica
+	(Status)(0),                           // 127: tarn.v1.Status
+	(*FieldViolation)(nil),                // 128: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 129: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 130: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 131: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 132: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 133: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 134: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 135: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 136: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 137: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 138: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 139: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 140: tarn.v1.LockAction
+	(*Lock)(nil),                          // 141: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 142: tarn.v1.UserMessage
+	(*Host)(nil),                          // 143: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 144: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 145: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 146: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 147: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 148: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 149: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 150: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 151: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 152: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	100, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	101, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	116, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	101, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	102, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	103, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	117, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	104, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	118, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	105, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	119, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	117, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	102, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	103, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	104, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	118, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	105, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	119, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	106, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	120, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
 	14,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	120, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	106, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	120, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	121, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	122, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	121, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	120, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	121, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	107, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	121, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	122, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	123, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	122, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	121, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
 	18,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
 	20,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	123, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	124, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	125, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	124, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	125, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	126, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
 	17,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	0,   // 26: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	126, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	107, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	123, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	127, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	108, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	124, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
 	24,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
 	1,   // 31: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	108, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	123, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	109, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	124, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
 	28,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
 	29,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	127, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	128, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
 	30,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
 	0,   // 38: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
 	28,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	117, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	109, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	126, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	128, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	129, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	110, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	130, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	130, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	117, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	118, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	110, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	127, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	129, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	130, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	111, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	131, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	131, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	118, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
 	48,  // 49: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	49,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	50,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
 	2,   // 51: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	117, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	111, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	117, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	3,   // 55: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	117, // 56: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 57: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	128, // 58: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	126, // 59: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	125, // 60: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	131, // 61: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	120, // 62: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	125, // 63: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	132, // 64: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	131, // 65: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 66: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 67: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	133, // 68: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	112, // 69: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	117, // 70: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	113, // 71: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 72: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	126, // 73: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	134, // 74: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	135, // 75: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 76: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	136, // 77: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	137, // 78: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	114, // 79: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	138, // 80: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	138, // 81: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 82: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	139, // 83: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	138, // 84: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 85: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	124, // 86: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	137, // 87: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	135, // 88: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	115, // 89: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 90: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	140, // 91: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	120, // 92: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	85,  // 93: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	117, // 94: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	123, // 95: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	125, // 96: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	134, // 97: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	140, // 98: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	141, // 99: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	120, // 100: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	88,  // 101: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	120, // 102: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	128, // 103: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	142, // 104: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	117, // 105: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	120, // 106: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	143, // 107: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	91,  // 108: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	144, // 109: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 110: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	145, // 111: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 112: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	146, // 113: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	120, // 114: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	147, // 115: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	148, // 116: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	6,   // 117: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	5,   // 118: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	7,   // 119: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	9,   // 120: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	5,   // 121: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	10,  // 122: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	11,  // 123: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	12,  // 124: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	12,  // 125: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	31,  // 126: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	31,  // 127: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	13,  // 128: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	5,   // 129: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	22,  // 130: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	25,  // 131: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	26,  // 132: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	33,  // 133: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	34,  // 134: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	5,   // 135: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	35,  // 136: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	36,  // 137: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	36,  // 138: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	38,  // 139: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 140: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	14,  // 141: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	15,  // 142: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	18,  // 143: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	21,  // 144: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	40,  // 145: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	37,  // 146: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	5,   // 147: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	86,  // 148: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	89,  // 149: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	43,  // 150: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	5,   // 151: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	51,  // 152: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	53,  // 153: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	5,   // 154: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	56,  // 155: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	57,  // 156: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	59,  // 157: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	5,   // 158: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	40,  // 159: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	41,  // 160: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	60,  // 161: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	16,  // 162: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	61,  // 163: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	38,  // 164: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 165: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	50,  // 166: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	44,  // 167: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	45,  // 168: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	46,  // 169: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	5,   // 170: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	92,  // 171: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	98,  // 172: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	99,  // 173: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	94,  // 174: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	96,  // 175: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	96,  // 176: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	97,  // 177: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	62,  // 178: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	5,   // 179: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	65,  // 180: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	67,  // 181: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	68,  // 182: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	63,  // 183: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	64,  // 184: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	40,  // 185: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	5,   // 186: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	69,  // 187: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	71,  // 188: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	5,   // 189: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	76,  // 190: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	78,  // 191: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	5,   // 192: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	72,  // 193: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	5,   // 194: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	73,  // 195: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	75,  // 196: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	5,   // 197: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	79,  // 198: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	149, // 199: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	79,  // 200: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	5,   // 201: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	81,  // 202: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	5,   // 203: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	83,  // 204: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	116, // 205: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	116, // 206: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	8,   // 207: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	116, // 208: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	4,   // 209: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	116, // 210: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	116, // 211: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	116, // 212: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	116, // 213: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	32,  // 214: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	32,  // 215: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	123, // 216: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	123, // 217: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	23,  // 218: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	123, // 219: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	27,  // 220: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	4,   // 221: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	123, // 222: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	123, // 223: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	123, // 224: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	123, // 225: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	123, // 226: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	123, // 227: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	123, // 228: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	123, // 229: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	17,  // 230: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	19,  // 231: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	123, // 232: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	123, // 233: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	123, // 234: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	42,  // 235: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	87,  // 236: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	90,  // 237: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	125, // 238: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	125, // 239: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	52,  // 240: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	54,  // 241: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	55,  // 242: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	133, // 243: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	58,  // 244: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	125, // 245: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	125, // 246: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	125, // 247: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	125, // 248: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	4,   // 249: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	17,  // 250: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	125, // 251: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	125, // 252: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	125, // 253: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	125, // 254: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	125, // 255: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	125, // 256: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	47,  // 257: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	42,  // 258: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	93,  // 259: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	150, // 260: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	145, // 261: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	95,  // 262: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	125, // 263: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	123, // 264: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	146, // 265: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	134, // 266: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	134, // 267: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	66,  // 268: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	134, // 269: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	4,   // 270: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	134, // 271: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	134, // 272: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	134, // 273: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	136, // 274: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	70,  // 275: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	124, // 276: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	124, // 277: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	77,  // 278: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	124, // 279: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	4,   // 280: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	139, // 281: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	139, // 282: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	74,  // 283: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	139, // 284: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	4,   // 285: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	80,  // 286: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	80,  // 287: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	4,   // 288: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	140, // 289: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	82,  // 290: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	4,   // 291: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	84,  // 292: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	205, // [205:293] is the sub-list for method output_type
-	117, // [117:205] is the sub-list for method input_type
-	117, // [117:117] is the sub-list for extension type_name
-	117, // [117:117] is the sub-list for extension extendee
-	0,   // [0:117] is the sub-list for field type_name
+	118, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	112, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	118, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	49,  // 55: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	132, // 56: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	3,   // 57: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	118, // 58: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 59: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	129, // 60: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	127, // 61: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	126, // 62: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	133, // 63: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	121, // 64: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	126, // 65: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	134, // 66: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	133, // 67: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 68: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 69: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	135, // 70: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	113, // 71: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	118, // 72: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	114, // 73: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 74: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	127, // 75: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	136, // 76: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	137, // 77: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 78: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 79: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	139, // 80: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	115, // 81: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	140, // 82: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	140, // 83: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 84: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	141, // 85: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	140, // 86: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 87: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	125, // 88: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	139, // 89: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	137, // 90: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	116, // 91: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 92: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	142, // 93: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	121, // 94: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	86,  // 95: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	118, // 96: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	124, // 97: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	126, // 98: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	136, // 99: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	142, // 100: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	143, // 101: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	121, // 102: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	89,  // 103: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	121, // 104: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	129, // 105: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	144, // 106: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	118, // 107: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	121, // 108: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	145, // 109: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	92,  // 110: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	146, // 111: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 112: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	147, // 113: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 114: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	148, // 115: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	121, // 116: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	149, // 117: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	150, // 118: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	6,   // 119: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	5,   // 120: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	7,   // 121: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	9,   // 122: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	5,   // 123: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	10,  // 124: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	11,  // 125: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	12,  // 126: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	12,  // 127: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	31,  // 128: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	31,  // 129: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	13,  // 130: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	5,   // 131: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	22,  // 132: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	25,  // 133: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	26,  // 134: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	33,  // 135: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	34,  // 136: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	5,   // 137: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	35,  // 138: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	36,  // 139: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	36,  // 140: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 141: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 142: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	14,  // 143: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	15,  // 144: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	18,  // 145: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	21,  // 146: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	40,  // 147: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	37,  // 148: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	5,   // 149: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	87,  // 150: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	90,  // 151: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	43,  // 152: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	5,   // 153: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	52,  // 154: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	54,  // 155: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	5,   // 156: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	57,  // 157: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	58,  // 158: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	60,  // 159: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	5,   // 160: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	40,  // 161: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	41,  // 162: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	61,  // 163: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	16,  // 164: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	62,  // 165: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	38,  // 166: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 167: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	51,  // 168: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	44,  // 169: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	45,  // 170: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	46,  // 171: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	5,   // 172: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	93,  // 173: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	99,  // 174: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	100, // 175: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	95,  // 176: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	97,  // 177: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	97,  // 178: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	98,  // 179: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	63,  // 180: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	5,   // 181: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	66,  // 182: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	68,  // 183: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	69,  // 184: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	64,  // 185: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	65,  // 186: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	40,  // 187: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	5,   // 188: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	70,  // 189: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	72,  // 190: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	5,   // 191: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	77,  // 192: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	79,  // 193: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	5,   // 194: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	73,  // 195: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	5,   // 196: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	74,  // 197: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	76,  // 198: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	5,   // 199: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	80,  // 200: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	151, // 201: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	80,  // 202: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	5,   // 203: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	82,  // 204: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	5,   // 205: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	84,  // 206: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	117, // 207: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	117, // 208: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	8,   // 209: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	117, // 210: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	4,   // 211: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	117, // 212: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	117, // 213: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	117, // 214: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	117, // 215: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	32,  // 216: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	32,  // 217: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	124, // 218: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	124, // 219: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	23,  // 220: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	124, // 221: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	27,  // 222: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	4,   // 223: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	124, // 224: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	124, // 225: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	124, // 226: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	124, // 227: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	124, // 228: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	124, // 229: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	124, // 230: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	124, // 231: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	17,  // 232: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	19,  // 233: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	124, // 234: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	124, // 235: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	124, // 236: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	42,  // 237: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	88,  // 238: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	91,  // 239: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	126, // 240: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	126, // 241: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	53,  // 242: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	55,  // 243: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	56,  // 244: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	135, // 245: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	59,  // 246: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	126, // 247: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	126, // 248: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	126, // 249: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	126, // 250: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	4,   // 251: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	17,  // 252: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	126, // 253: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	126, // 254: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	126, // 255: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	126, // 256: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	126, // 257: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	126, // 258: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	47,  // 259: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	42,  // 260: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	94,  // 261: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	152, // 262: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	147, // 263: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	96,  // 264: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	126, // 265: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	124, // 266: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	148, // 267: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	136, // 268: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	136, // 269: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	67,  // 270: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	136, // 271: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	4,   // 272: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	136, // 273: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	136, // 274: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	136, // 275: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	138, // 276: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	71,  // 277: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	125, // 278: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	125, // 279: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	78,  // 280: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	125, // 281: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	4,   // 282: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	141, // 283: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	141, // 284: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	75,  // 285: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	141, // 286: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	4,   // 287: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	81,  // 288: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	81,  // 289: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	4,   // 290: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	142, // 291: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	83,  // 292: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	4,   // 293: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	85,  // 294: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	207, // [207:295] is the sub-list for method output_type
+	119, // [119:207] is the sub-list for method input_type
+	119, // [119:119] is the sub-list for extension type_name
+	119, // [119:119] is the sub-list for extension extendee
+	0,   // [0:119] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -8749,23 +8897,23 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[21].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[63].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[71].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[81].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[64].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[72].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[82].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[82].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[83].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   112,
+			NumMessages:   113,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

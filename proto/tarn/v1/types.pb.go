@@ -5111,8 +5111,10 @@ type ReplicaObservation struct {
 	WorstMember string `protobuf:"bytes,330,opt,name=worst_member,json=worstMember,proto3" json:"worst_member,omitempty"`
 	// The key was loaded in another way, and key_file does not exist. A revert needs that file.
 	KeyFileMissing bool `protobuf:"varint,360,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// For the active replica of a group, and only for operators: TreeSurvey.left_out.
+	LeftOut       []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaObservation) Reset() {
@@ -5297,6 +5299,13 @@ func (x *ReplicaObservation) GetKeyFileMissing() bool {
 		return x.KeyFileMissing
 	}
 	return false
+}
+
+func (x *ReplicaObservation) GetLeftOut() []*LeftOutDataset {
+	if x != nil {
+		return x.LeftOut
+	}
+	return nil
 }
 
 // TransferProgress describes one running stream.
@@ -10019,7 +10028,11 @@ type TreeSurvey struct {
 	// The first 100 containers.
 	Containers []*TreeContainer `protobuf:"bytes,360,rep,name=containers,proto3" json:"containers,omitempty"`
 	// Some of the obstacles would be none for a backup.
-	FitsBackup    bool `protobuf:"varint,430,opt,name=fits_backup,json=fitsBackup,proto3" json:"fits_backup,omitempty"`
+	FitsBackup bool `protobuf:"varint,430,opt,name=fits_backup,json=fitsBackup,proto3" json:"fits_backup,omitempty"`
+	// The topmost datasets that are left out on purpose; at most 50.
+	LeftOut []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	// The number of all those.
+	LeftOutCount  int32 `protobuf:"varint,441,opt,name=left_out_count,json=leftOutCount,proto3" json:"left_out_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10138,6 +10151,82 @@ func (x *TreeSurvey) GetFitsBackup() bool {
 	return false
 }
 
+func (x *TreeSurvey) GetLeftOut() []*LeftOutDataset {
+	if x != nil {
+		return x.LeftOut
+	}
+	return nil
+}
+
+func (x *TreeSurvey) GetLeftOutCount() int32 {
+	if x != nil {
+		return x.LeftOutCount
+	}
+	return 0
+}
+
+// LeftOutDataset is a dataset of a tree that its copies do not get, with all below it.
+type LeftOutDataset struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// The share or backup that it is a replica of. Empty if it is excluded.
+	ShareId       string `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	UsedBytes     int64  `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeftOutDataset) Reset() {
+	*x = LeftOutDataset{}
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeftOutDataset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeftOutDataset) ProtoMessage() {}
+
+func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeftOutDataset.ProtoReflect.Descriptor instead.
+func (*LeftOutDataset) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *LeftOutDataset) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *LeftOutDataset) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *LeftOutDataset) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
 // TreeDataset is a dataset below the root of a tree.
 type TreeDataset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -10151,7 +10240,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10163,7 +10252,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10176,7 +10265,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -10229,7 +10318,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10241,7 +10330,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10254,7 +10343,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -10332,7 +10421,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10344,7 +10433,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10357,7 +10446,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -10386,7 +10475,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10398,7 +10487,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10411,7 +10500,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -10451,7 +10540,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10463,7 +10552,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10476,7 +10565,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -10568,7 +10657,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10580,7 +10669,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10593,7 +10682,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -10662,7 +10751,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10674,7 +10763,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10687,7 +10776,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -11084,7 +11173,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xa7\a\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xdc\a\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -11114,7 +11203,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vhost_silent\x18\x86\x02 \x01(\bR\n" +
 	"hostSilent\x12\"\n" +
 	"\fworst_member\x18\xca\x02 \x01(\tR\vworstMember\x12)\n" +
-	"\x10key_file_missing\x18\xe8\x02 \x01(\bR\x0ekeyFileMissing\"\xae\x02\n" +
+	"\x10key_file_missing\x18\xe8\x02 \x01(\bR\x0ekeyFileMissing\x123\n" +
+	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\"\xae\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tfrom_guid\x18\x02 \x01(\x06R\bfromGuid\x12\x17\n" +
@@ -11626,7 +11716,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe9\x04\n" +
 	"\n" +
 	"TreeSurvey\x12*\n" +
 	"\x05found\x18\x01 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12:\n" +
@@ -11647,10 +11737,17 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"containers\x18\xe8\x02 \x03(\v2\x16.tarn.v1.TreeContainerR\n" +
 	"containers\x12 \n" +
 	"\vfits_backup\x18\xae\x03 \x01(\bR\n" +
-	"fitsBackup\x1a:\n" +
+	"fitsBackup\x123\n" +
+	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x12%\n" +
+	"\x0eleft_out_count\x18\xb9\x03 \x01(\x05R\fleftOutCount\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"d\n" +
+	"\x0eLeftOutDataset\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
+	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x03 \x01(\x03R\tusedBytes\"S\n" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
@@ -11959,7 +12056,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -12062,46 +12159,47 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*Tree)(nil),                  // 98: tarn.v1.Tree
 	(*TreeContainer)(nil),         // 99: tarn.v1.TreeContainer
 	(*TreeSurvey)(nil),            // 100: tarn.v1.TreeSurvey
-	(*TreeDataset)(nil),           // 101: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 102: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 103: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 104: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 105: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 106: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 107: tarn.v1.RecordedDataset
-	nil,                           // 108: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 109: tarn.v1.Share.MetadataEntry
-	nil,                           // 110: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 111: tarn.v1.Replica.MetadataEntry
-	nil,                           // 112: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 113: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 114: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 115: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 116: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 117: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 118: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 119: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 120: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 121: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 122: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 123: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 124: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 125: tarn.v1.PlannedMove
+	(*LeftOutDataset)(nil),        // 101: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 102: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 103: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 104: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 105: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 106: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 107: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 108: tarn.v1.RecordedDataset
+	nil,                           // 109: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 110: tarn.v1.Share.MetadataEntry
+	nil,                           // 111: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 112: tarn.v1.Replica.MetadataEntry
+	nil,                           // 113: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 114: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 115: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 116: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 117: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 118: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 119: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 120: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 121: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 122: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 123: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 124: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 125: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 126: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	108, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	123, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	123, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	109, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	124, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	124, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	109, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	124, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	123, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	123, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	110, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	125, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	124, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	124, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	40,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	110, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	111, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	48,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	123, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	124, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	67,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -12112,194 +12210,196 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	32,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	95,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	98,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	123, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	124, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	31,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	33,  // 25: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 26: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	123, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	124, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	36,  // 28: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	51,  // 29: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	123, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	124, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
 	37,  // 31: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	123, // 32: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	124, // 32: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 33: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 34: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 35: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	123, // 36: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	124, // 36: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 37: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 38: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 39: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	46,  // 40: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	47,  // 41: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	123, // 42: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	124, // 42: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	45,  // 43: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	43,  // 44: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	42,  // 45: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	123, // 46: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	124, // 46: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	41,  // 47: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	44,  // 48: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 49: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	104, // 50: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	123, // 51: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	105, // 50: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	124, // 51: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
 	62,  // 52: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	123, // 53: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	123, // 54: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	123, // 55: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	124, // 53: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	124, // 54: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	124, // 55: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
 	46,  // 56: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
 	42,  // 57: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 58: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	123, // 59: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	124, // 59: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 60: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 61: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 62: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	123, // 63: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	123, // 64: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	124, // 65: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	123, // 66: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	124, // 67: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	124, // 63: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	124, // 64: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	125, // 65: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	124, // 66: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	125, // 67: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	49,  // 68: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	123, // 69: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	123, // 70: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	124, // 69: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	124, // 70: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
 	47,  // 71: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
 	61,  // 72: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 73: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 74: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	123, // 75: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	123, // 76: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	123, // 77: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	111, // 78: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	124, // 75: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	124, // 76: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	124, // 77: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	112, // 78: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
 	67,  // 79: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
 	72,  // 80: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	123, // 81: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	124, // 81: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
 	55,  // 82: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
 	61,  // 83: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	53,  // 84: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
 	94,  // 85: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	123, // 86: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	124, // 86: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
 	52,  // 87: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	102, // 88: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	103, // 88: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
 	51,  // 89: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	123, // 90: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	124, // 90: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 91: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 92: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	123, // 93: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	123, // 94: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	124, // 95: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	124, // 93: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	124, // 94: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	125, // 95: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
 	54,  // 96: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	19,  // 97: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	123, // 98: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	124, // 98: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
 	55,  // 99: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	12,  // 100: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
 	36,  // 101: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	124, // 102: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	124, // 103: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 104: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	123, // 105: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	57,  // 106: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	123, // 107: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	124, // 108: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	124, // 109: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	123, // 110: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 111: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	123, // 112: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	58,  // 113: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	123, // 114: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	59,  // 115: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	123, // 116: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	123, // 117: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	62,  // 118: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 119: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	123, // 120: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	61,  // 121: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	64,  // 122: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	123, // 123: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	123, // 124: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	100, // 125: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	123, // 126: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	123, // 127: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	123, // 128: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 129: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	112, // 130: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	123, // 131: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	123, // 132: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	123, // 133: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 134: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 135: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 136: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	123, // 137: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	123, // 138: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 139: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	113, // 140: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	123, // 141: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	123, // 142: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 143: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	114, // 144: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	123, // 145: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	77,  // 146: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 147: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 148: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 149: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	123, // 150: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	123, // 151: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	115, // 152: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	62,  // 153: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	123, // 154: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 155: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	123, // 156: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	73,  // 157: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	123, // 158: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	76,  // 159: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	75,  // 160: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	125, // 161: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	2,   // 162: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	116, // 163: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	123, // 164: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	117, // 165: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	123, // 166: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	123, // 167: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	124, // 168: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	124, // 169: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 170: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	124, // 171: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	47,  // 172: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	87,  // 173: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	118, // 174: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	123, // 175: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	123, // 176: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	123, // 177: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	123, // 178: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 179: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	123, // 180: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	123, // 181: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	123, // 182: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 183: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	96,  // 184: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 185: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	123, // 186: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 187: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	47,  // 188: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 189: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 190: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	123, // 191: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	99,  // 192: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	119, // 193: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	101, // 194: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	120, // 195: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	99,  // 196: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	124, // 197: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	123, // 198: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	103, // 199: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	123, // 200: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	98,  // 201: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	121, // 202: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 203: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	123, // 204: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	122, // 205: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	206, // [206:206] is the sub-list for method output_type
-	206, // [206:206] is the sub-list for method input_type
-	206, // [206:206] is the sub-list for extension type_name
-	206, // [206:206] is the sub-list for extension extendee
-	0,   // [0:206] is the sub-list for field type_name
+	101, // 102: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	125, // 103: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	125, // 104: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 105: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	124, // 106: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	57,  // 107: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	124, // 108: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	125, // 109: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	125, // 110: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	124, // 111: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 112: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	124, // 113: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	58,  // 114: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	124, // 115: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	59,  // 116: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	124, // 117: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	124, // 118: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	62,  // 119: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 120: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	124, // 121: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	61,  // 122: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	64,  // 123: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	124, // 124: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	124, // 125: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	100, // 126: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	124, // 127: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	124, // 128: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	124, // 129: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 130: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	113, // 131: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	124, // 132: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	124, // 133: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	124, // 134: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 135: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 136: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 137: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	124, // 138: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	124, // 139: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 140: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	114, // 141: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	124, // 142: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	124, // 143: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 144: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	115, // 145: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	124, // 146: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	77,  // 147: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 148: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 149: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 150: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	124, // 151: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	124, // 152: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	116, // 153: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	62,  // 154: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	124, // 155: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 156: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	124, // 157: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	73,  // 158: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	124, // 159: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	76,  // 160: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	75,  // 161: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	126, // 162: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	2,   // 163: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	117, // 164: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	124, // 165: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	118, // 166: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	124, // 167: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	124, // 168: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	125, // 169: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	125, // 170: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 171: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	125, // 172: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	47,  // 173: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	87,  // 174: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	119, // 175: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	124, // 176: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	124, // 177: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	124, // 178: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	124, // 179: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 180: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	124, // 181: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	124, // 182: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	124, // 183: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 184: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	96,  // 185: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 186: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	124, // 187: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 188: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	47,  // 189: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 190: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 191: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	124, // 192: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	99,  // 193: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	120, // 194: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	102, // 195: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	121, // 196: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	99,  // 197: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	101, // 198: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	125, // 199: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	124, // 200: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	104, // 201: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	124, // 202: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	98,  // 203: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	122, // 204: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 205: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	124, // 206: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	123, // 207: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	208, // [208:208] is the sub-list for method output_type
+	208, // [208:208] is the sub-list for method input_type
+	208, // [208:208] is the sub-list for extension type_name
+	208, // [208:208] is the sub-list for extension extendee
+	0,   // [0:208] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -12316,7 +12416,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   94,
+			NumMessages:   95,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

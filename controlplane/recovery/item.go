@@ -1,0 +1,156 @@
+package recovery
+
+import (
+	"cmp"
+	"path"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// MaxEpoch bounds the epoch that an off-site host may claim, so that counting on cannot overflow.
+const MaxEpoch = 1 << 47
+
+// Item is a share or a group that a recovery brings back.
+type Item struct {
+	*tarnv1.RecoveredShare
+	// copies has that of the share itself first, and then those of its members.
+	copies []*tarnv1.StoredCopy
+	// share is its record, or nil if the cluster has none.
+	share *tarnv1.Share
+	// fresh means that it becomes a new share, which has other ids than its copies.
+	fresh bool
+	pool  string
+	plan  *planner
+}
+
+// IsBackup reports whether its copies are those of a backup.
+func (item *Item) IsBackup() bool { return item.copies[0].GetRecorded() != nil }
+
+// IsNew reports whether the cluster has no record of its share.
+func (item *Item) IsNew() bool { return item.share == nil }
+
+// Root returns the copy of its topmost dataset.
+func (item *Item) Root() *tarnv1.StoredCopy { return item.copies[0] }
+
+// Origin says for people which state a new share has got. It is empty for a share that returns as itself.
+func (item *Item) Origin() string {
+	if !item.fresh {
+		return ""
+	}
+	return "recovered from " + item.plan.From.GetName() + " as of " + stamp(item.GetMoment())
+}
+
+// Label returns the label with which that copy comes back.
+func (item *Item) Label() *tarnv1.CopyLabel { return item.labelOf(item.Root()) }
+
+// labelOf returns the label with which a copy of an item comes back. A new share has no path of the former one.
+func (item *Item) labelOf(c *tarnv1.StoredCopy) *tarnv1.CopyLabel {
+	if !item.fresh {
+		return c.GetLabel()
+	}
+	label := cmp.Or(proto.CloneOf(c.GetLabel()), &tarnv1.CopyLabel{})
+	if label.Path, label.Tree = "", raftfsm.WithOwnPaths(label.GetTree()); label.GetTree() != nil {
+		label.Tree.Containers = nil
+	}
+	switch root := item.Root(); {
+	case c != root:
+		label.MemberName = strings.TrimPrefix(label.GetMemberName(), root.GetLabel().GetMemberName()+"/")
+	case isMemberCopy(c) && len(item.copies) > 1: // a branch becomes a group
+		label.MemberName, label.Tree, label.SizeGib = "", &tarnv1.Tree{OwnPaths: true}, 0
+	case isMemberCopy(c) || c.GetDivergent() || item.plan.Request.GetAlone() && label.GetTree() != nil: // it has no quota
+		label.MemberName, label.Tree, label.SizeGib = "", nil, 0
+	}
+	return label
+}
+
+// summarize adds up the copies of an item.
+func (item *Item) summarize(newest bool) {
+	item.Group, item.Recorded = item.labelOf(item.copies[0]).GetTree() != nil, map[string]*tarnv1.RecordedDataset{}
+	var last time.Time
+	for _, c := range item.copies {
+		item.Datasets, item.States, item.UsedBytes = item.GetDatasets()+1, item.GetStates()+c.GetStates(), item.GetUsedBytes()+c.GetUsedBytes()
+		if at := cmp.Or(c.GetAtTime().GetTakenAt(), c.GetNewestAt()).AsTime(); at.After(last) {
+			last = at
+		}
+		if at := c.GetAtTime().GetTakenAt(); at != nil && (item.Earliest == nil || at.AsTime().Before(item.Earliest.AsTime())) {
+			item.Earliest = at
+		}
+		row := &tarnv1.RecoveredDataset{Name: c.GetName(), State: cmp.Or(c.GetAtTime(), &tarnv1.RecoveryGoal{TakenAt: c.GetNewestAt()}), UsedBytes: c.GetUsedBytes()}
+		if item.Rows = append(item.Rows, row); item.GetDataset() != "" {
+			row.Dataset = path.Join(item.GetDataset(), item.labelOf(c).GetMemberName())
+		}
+		if item.IsBackup() {
+			item.Recorded[row.GetDataset()] = c.GetRecorded()
+		}
+		if isAhead(c) && !newest && len(item.copies) > 1 {
+			item.NewerMembers, item.Moment, row.State.TakenAt = append(item.NewerMembers, c.GetName()), c.GetMoment(), c.GetAtMoment().GetTakenAt()
+		}
+	}
+	item.Moment = cmp.Or(item.GetMoment(), timestamppb.New(last))
+}
+
+// Command returns the command that begins the recovery, or nil if it has begun. The share of a new item lacks its type.
+func (item *Item) Command(newID func() string) *raftv1.BeginRecovery {
+	r := item.plan
+	if item.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN && (item.fresh || !r.redirects(item)) {
+		return nil
+	}
+	c := &raftv1.BeginRecovery{HostId: r.To.GetId(), Pool: item.pool, Epochs: map[string]uint64{}, WholeHistory: true, ExpectedEpoch: item.share.GetFencing().GetEpoch()}
+	for _, stored := range item.copies {
+		found := r.found(item, stored, newID)
+		c.Found, c.Epochs[found.GetShare().GetId()] = append(c.Found, found), min(stored.GetEpoch(), MaxEpoch)
+	}
+	c.FromReplicaId = c.Found[0].GetSource().GetId()
+	return c
+}
+
+// redirects reports whether the request names another place or source for a share that is being recovered.
+func (r *planner) redirects(item *Item) bool {
+	f := item.share.GetFencing()
+	heir, _ := r.View.Replica(f.GetOwnerReplicaId())
+	return raftfsm.Recovering(item.share) && (heir.GetHostId() != r.To.GetId() || heir.GetPool() != item.pool || f.GetRecoveringFrom() != item.copies[0].GetReplicaId())
+}
+
+// found returns the part of the command for one copy of an item.
+func (r *planner) found(item *Item, c *tarnv1.StoredCopy, newID func() string) *raftv1.FoundCopy {
+	label := item.labelOf(c)
+	f := &raftv1.FoundCopy{
+		Share:  &tarnv1.Share{Id: c.GetShareId(), MemberName: label.GetMemberName(), Path: label.GetPath(), Tree: label.GetTree(), SizeGib: max(label.GetSizeGib(), 1)},
+		Source: &tarnv1.Replica{Id: c.GetReplicaId(), HostId: r.From.GetId(), Pool: poolOfCopy(c)}, Keep: validKeep(label.GetKeep()),
+	}
+	if f.Dataset = item.GetDataset(); label.GetMemberName() != "" {
+		f.Dataset += "/" + label.GetMemberName()
+	}
+	if c.GetEncrypted() {
+		f.Share.ExtraSpecs = map[string]string{extraspec.EncryptionKey: "true"}
+	}
+	// A copy goes on while it is lent. Only an off-site host is sure to keep its present state until that is sent.
+	if f.Source.Keep = validKeep(c.GetKeep()); !r.eachGoesOn(item) && len(item.copies) > 1 && (r.From.GetOffsite() || isAhead(c)) {
+		f.Goal = c.GetAtMoment()
+	}
+	if item.fresh {
+		f.Share.Id, f.Source.Id, f.Source.Offsite = r.freshID(item, c), newID(), &tarnv1.Offsite{LentGuid: c.GetGuid(), LentUntil: c.GetAtTime().GetGuid()}
+	}
+	return f
+}
+
+// eachGoesOn reports whether each member of an item goes on from the last state that it gets, without a revert.
+func (r *planner) eachGoesOn(item *Item) bool {
+	return r.Request.GetNewest() || r.Request.GetAt() != nil || item.IsBackup()
+}
+
+// validKeep returns a policy that a host has sent, or "" if it is none.
+func validKeep(policy string) string {
+	if _, err := extraspec.ParseKeep(policy); err != nil {
+		return ""
+	}
+	return policy
+}

@@ -1,0 +1,276 @@
+package recovery_test
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/api/apitest"
+	"tarn/controlplane/identity"
+	"tarn/controlplane/observe"
+	"tarn/controlplane/recovery"
+	"tarn/internal/testenv"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// start is the hour 0 of a disk.
+var start = time.Now().Add(-1000 * time.Hour).Truncate(time.Second)
+
+func hour(n int) *timestamppb.Timestamp {
+	return timestamppb.New(start.Add(time.Duration(n) * time.Hour))
+}
+
+// dataset is a dataset of the tree "data", with the hours of its states and of those that are marked.
+type dataset struct {
+	name           string
+	states, marked []int
+	// destroyed is the hour at which its copy was put aside, or 0.
+	destroyed int
+}
+
+func idOf(name string) string { return uuid.NewSHA1(uuid.NameSpaceOID, []byte(name)).String() }
+
+func (d dataset) guid(state int) uint64 {
+	return uint64(uuid.MustParse(idOf(d.name)).ID())<<16 + uint64(state) + 1
+}
+
+// stateFor returns the hour of the state that a request with a time asks for, or -1.
+func (d dataset) stateFor(req *tarnv1.RecoverSharesRequest) int {
+	found, among := -1, d.states
+	if req.GetConsistent() {
+		among = d.marked
+	}
+	for _, state := range among {
+		if req.GetAt() != nil && !hour(state).AsTime().After(req.GetAt().AsTime()) {
+			found = state
+		}
+	}
+	return found
+}
+
+// stored returns the dataset's copy as its host lists it: that of a backup, or with a label that of a share.
+func (d dataset) stored(req *tarnv1.RecoverSharesRequest, labelled bool) *tarnv1.StoredCopy {
+	c := &tarnv1.StoredCopy{
+		Dataset: "tank/" + d.name, Guid: d.guid(9999), ShareId: idOf(d.name), ReplicaId: idOf("copy of " + d.name), GroupId: idOf("data"), Name: d.name, UsedBytes: 10,
+		States: int32(len(d.states)), OldestAt: hour(d.states[0]), NewestAt: hour(slices.Max(d.states)), Recorded: &tarnv1.RecordedDataset{Name: d.name},
+	}
+	if labelled {
+		c.Recorded, c.Label = nil, &tarnv1.CopyLabel{Name: d.name, GroupId: idOf("data"), InPlace: true, Dataset: d.name}
+		if _, c.Label.MemberName, _ = strings.Cut(d.name, "/"); d.name == "data" {
+			c.Label.Tree = &tarnv1.Tree{}
+		}
+	}
+	if state := d.stateFor(req); state >= 0 {
+		c.AtTime = &tarnv1.RecoveryGoal{Guid: d.guid(state), TakenAt: hour(state)}
+	}
+	if d.destroyed > 0 {
+		c.Divergent, c.AsideAt, c.FormerDataset, c.Dataset = true, hour(d.destroyed), c.GetDataset(), "tank/tarn/divergent/"+c.GetReplicaId()
+	}
+	return c
+}
+
+// site has the copies on the host "two", and receives on "one".
+type site struct {
+	*apitest.Server
+	disk              []dataset
+	labelled, offsite bool
+}
+
+func newSite(t *testing.T) *site {
+	s := &site{Server: apitest.New(t)}
+	one := apitest.HostRecord(uuid.NewString(), "one", "az1")
+	one.Capabilities = map[string]string{raftfsm.InPlaceCapability: "true"}
+	if _, err := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: one.GetId()})).Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: one}); err != nil {
+		t.Fatal(err)
+	}
+	s.AddHost("two", "az2")
+	return s
+}
+
+func (s *site) plan(req *tarnv1.RecoverSharesRequest) ([]*recovery.Item, []*tarnv1.LeftCopy, error) {
+	in := recovery.Input{View: s.FSM.View(), Request: req, Now: time.Now()}
+	in.Seen = func(string) (*observe.HostSeen, bool) { return &observe.HostSeen{OrphansTold: true}, true }
+	in.CheckLost = func(*tarnv1.Share, *tarnv1.Replica, bool) error { return nil }
+	in.To, _ = in.View.HostByName("one")
+	from, _ := in.View.HostByName("two")
+	in.From = proto.CloneOf(from)
+	in.From.Offsite = s.offsite
+	for _, d := range s.disk {
+		in.Copies = append(in.Copies, d.stored(req, s.labelled))
+	}
+	return recovery.Plan(in)
+}
+
+// account returns the plan in short: the rows, and after a bar the copies that stay, with ! for a missing one.
+func (s *site) account(req *tarnv1.RecoverSharesRequest) string {
+	items, left, err := s.plan(req)
+	if err != nil {
+		return err.Error()
+	}
+	var words []string
+	for _, item := range items {
+		words = append(words, strings.TrimPrefix(item.GetKind().String(), "RECOVERY_KIND_"))
+		for _, row := range item.GetRows() {
+			words = append(words, fmt.Sprintf("%s@%.0f", row.GetDataset(), row.GetState().GetTakenAt().AsTime().Sub(start).Hours()))
+		}
+	}
+	words = append(words, "|")
+	for _, c := range left {
+		words = append(words, map[bool]string{true: "!"}[c.GetMissing()]+c.GetName()+":"+strings.TrimPrefix(c.GetReason().String(), "LEFT_REASON_"))
+	}
+	return strings.Join(words, " ")
+}
+
+func ask(name string, at int) *tarnv1.RecoverSharesRequest {
+	req := &tarnv1.RecoverSharesRequest{Names: []string{name}, Into: "tank/b", Beside: true}
+	if at > 0 {
+		req.At = hour(at)
+	}
+	return req
+}
+
+func with(req *tarnv1.RecoverSharesRequest, more *tarnv1.RecoverSharesRequest) *tarnv1.RecoverSharesRequest {
+	proto.Merge(req, more)
+	return req
+}
+
+var tree = []dataset{
+	{name: "data", states: []int{1, 9}, marked: []int{1}},
+	{name: "data/home", states: []int{2, 8}, marked: []int{2}},
+	{name: "data/home/ann", states: []int{2, 5, 7}},
+	{name: "data/home/bob", states: []int{2, 3}, destroyed: 6},
+	{name: "data/home/new", states: []int{8}},
+	{name: "data/home2", states: []int{1}},
+}
+
+func TestPlans(t *testing.T) {
+	s := newSite(t)
+	s.disk = tree
+	for name, c := range map[string]struct {
+		req  *tarnv1.RecoverSharesRequest
+		want string
+	}{
+		"the top":              {ask("data", 0), "NEW tank/b@9 tank/b/home@8 tank/b/home/ann@7 tank/b/home/new@8 tank/b/home2@1 | data/home/bob:DIVERGENT"},
+		"a branch":             {ask("data/home", 0), "NEW tank/b@8 tank/b/ann@7 tank/b/new@8 | data/home/bob:DIVERGENT"},
+		"by the copy's name":   {ask("tank/data/home2", 0), "NEW tank/b@1 |"},
+		"a leaf":               {ask("data/home/ann", 6), "NEW tank/b@5 |"},
+		"a destroyed leaf":     {ask("data/home/bob", 0), "NEW tank/b@3 |"},
+		"before a destruction": {ask("data/home", 5), "NEW tank/b@2 tank/b/ann@5 | data/home/new:NO_STATE !data/home/bob:DIVERGENT"},
+		"after a destruction":  {ask("data/home", 7), "NEW tank/b@2 tank/b/ann@7 | data/home/new:NO_STATE data/home/bob:DIVERGENT"},
+		"before any state":     {ask("data/home", 1), "has no such state"},
+		"an unknown name":      {ask("home", 0), "has no copy of"},
+		"a member without a mark": {
+			with(ask("data/home", 7), &tarnv1.RecoverSharesRequest{Consistent: true}), "NEW tank/b@2 | data/home/new:NO_STATE !data/home/ann:NO_STATE data/home/bob:NO_STATE",
+		},
+		"alone": {
+			with(ask("data/home", 0), &tarnv1.RecoverSharesRequest{Alone: true}), "NEW tank/b@8 | data/home/new:NOT_ASKED data/home/ann:NOT_ASKED data/home/bob:NOT_ASKED",
+		},
+		"the list": {&tarnv1.RecoverSharesRequest{List: true}, "| data:NOT_ASKED data/home/bob:DIVERGENT"},
+	} {
+		for _, s.labelled = range []bool{false, true} {
+			if got := s.account(c.req); got != c.want && (strings.Contains(c.want, "|") || !strings.Contains(got, c.want)) {
+				t.Errorf("%s, labelled %t:\n got %s\nwant %s", name, s.labelled, got, c.want)
+			}
+		}
+	}
+}
+
+func TestAllThatIsLost(t *testing.T) {
+	s := newSite(t)
+	s.disk, s.offsite = tree, true
+	if got := s.account(&tarnv1.RecoverSharesRequest{}); got != "| data:BACKUP" {
+		t.Errorf("a backup: %s", got)
+	}
+	s.labelled = true
+	if got := s.account(&tarnv1.RecoverSharesRequest{}); !strings.HasPrefix(got, "FOUND") || strings.Count(got, "@") != 5 || !strings.HasSuffix(got, "| data/home/bob:DIVERGENT") {
+		t.Errorf("a group: %s", got)
+	}
+}
+
+// begin records the recovery of a request, as the API does.
+func (s *site) begin(req *tarnv1.RecoverSharesRequest) {
+	items, _, err := s.plan(req)
+	if err != nil {
+		s.T.Fatal(err)
+	}
+	c := items[0].Command(uuid.NewString)
+	share, kind := c.GetFound()[0].GetShare(), s.AddShareType(s.Operator(), "gold")
+	share.Name, share.ProjectId, share.ShareTypeId, share.ShareProto, share.InPlace, share.Description = "b", "default", kind.GetId(), "NFS", true, items[0].Origin()
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_BeginRecovery{BeginRecovery: c}})
+	if made, _ := s.FSM.View().Share(share.GetId()); !raftfsm.Recovering(made) {
+		s.T.Fatalf("the share is %v", made)
+	}
+}
+
+func TestRepetitionWithAnotherTime(t *testing.T) {
+	s := newSite(t)
+	s.disk, s.labelled = tree, true
+	s.begin(ask("data/home/ann", 5))
+	for at, same := range map[int]bool{5: true, 6: true, 4: false, 7: false, 0: false} {
+		items, _, err := s.plan(ask("data/home/ann", at))
+		if err != nil {
+			t.Fatal(err)
+		}
+		begun, named := items[0].Command(uuid.NewString) == nil, strings.Contains(items[0].GetObstacle(), hour(5).AsTime().Format(time.RFC3339))
+		if begun != same || named == same {
+			t.Errorf("at %d: %v", at, items[0].RecoveredShare)
+		}
+	}
+}
+
+// TestEveryDatasetIsAccountedFor: each dataset that was at or below the name comes with its state, or is missing.
+func TestEveryDatasetIsAccountedFor(t *testing.T) {
+	s, chance := newSite(t), testenv.Rand(t)
+	for range 1000 {
+		s.disk, s.labelled = []dataset{{name: "data", states: []int{1}, marked: []int{1}}}, chance.IntN(2) == 0
+		for i := range chance.IntN(12) {
+			parent := s.disk[chance.IntN(len(s.disk))]
+			d := dataset{name: path.Join(parent.name, fmt.Sprint("d", i)), destroyed: parent.destroyed}
+			for state := parent.states[0] + chance.IntN(4); len(d.states) == 0 || state < 20; state += 1 + chance.IntN(8) {
+				if d.states = append(d.states, state); chance.IntN(2) == 0 {
+					d.marked = append(d.marked, state)
+				}
+			}
+			if d.destroyed == 0 && chance.IntN(5) == 0 {
+				d.destroyed = slices.Max(d.states) + 1
+			}
+			s.disk = append(s.disk, d)
+		}
+		top := s.disk[chance.IntN(len(s.disk))]
+		req := ask(top.name, chance.IntN(25))
+		req.Consistent = req.GetAt() != nil && chance.IntN(3) == 0
+		s.check(top, req)
+	}
+}
+
+func (s *site) check(top dataset, req *tarnv1.RecoverSharesRequest) {
+	items, left, err := s.plan(req)
+	if lacks := req.GetAt() != nil && top.stateFor(req) < 0; lacks != (err != nil) {
+		s.T.Fatalf("%v of %+v: %v", req, s.disk, err)
+	} else if lacks {
+		return
+	}
+	rows := items[0].GetRows()
+	for _, d := range s.disk {
+		rest, below := strings.CutPrefix(d.name+"/", top.name+"/")
+		there := d.destroyed == 0
+		if at := req.GetAt().AsTime(); req.GetAt() != nil {
+			there = !hour(d.states[0]).AsTime().After(at) && (there || hour(d.destroyed).AsTime().After(at))
+		}
+		i := slices.IndexFunc(rows, func(row *tarnv1.RecoveredDataset) bool { return row.GetName() == d.name })
+		comes := i >= 0 && rows[i].GetDataset() == path.Join("tank/b", rest) && (req.GetAt() == nil || rows[i].GetState().GetGuid() == d.guid(d.stateFor(req)))
+		missing := slices.ContainsFunc(left, func(c *tarnv1.LeftCopy) bool { return c.GetName() == d.name && c.GetMissing() })
+		if wanted := below && there || d.name == top.name; wanted && comes == missing || !wanted && (i >= 0 || missing) {
+			s.T.Fatalf("%s: comes %t, missing %t\n%v\n%+v\n%s", d.name, comes, missing, req, s.disk, s.account(req))
+		}
+	}
+}
