@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -23,6 +24,7 @@ import (
 	"tarn/agent/privsep"
 	"tarn/agent/units"
 	"tarn/internal/account"
+	"tarn/internal/durable"
 )
 
 // HelperOptions are the parameters of a helper that do not come from agent.toml.
@@ -70,6 +72,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 	group, ctx := errgroup.WithContext(ctx)
 	socket := cfg.Helper.DeadmanSocket
 	if !o.DeadmanOnly {
+		recallAsked(ctx, cfg)
 		socket = cfg.Helper.Socket
 		exporter, err := helperExports(ctx, cfg, log)
 		if err != nil {
@@ -196,7 +199,32 @@ func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 // RecallAdopted rebuilds the helper's record of adopted datasets and of replicas in place from the marks
 // on the pools, so that they keep their mountpoints in a new installation. It must run as root, before
 // the helper starts.
-func RecallAdopted(ctx context.Context, cfg Config, pools []PoolConfig) error {
+func RecallAdopted(ctx context.Context, cfg Config) error { return recall(ctx, cfg, cfg.Pools) }
+
+// AskRecall makes the helper do that for one pool when it starts next. It requires root.
+func AskRecall(cfg Config, pool string) error { return durable.Replace(cfg.recallFile(pool), nil) }
+
+func (c Config) recallFile(pool string) string {
+	return filepath.Join(c.Defaults().Helper.DataDir, "recall."+pool)
+}
+
+// recallAsked carries out the requests of AskRecall. One that fails stays for the next start.
+func recallAsked(ctx context.Context, cfg Config) {
+	for _, pool := range cfg.Pools {
+		if _, err := os.Stat(cfg.recallFile(pool.Name)); err != nil {
+			continue
+		}
+		err := recall(ctx, cfg, []PoolConfig{pool})
+		if err == nil {
+			err = os.Remove(cfg.recallFile(pool.Name))
+		}
+		if err != nil {
+			cfg.Logger.Warn("the replicas of an earlier installation could not be recorded", "pool", pool.Name, "err", err)
+		}
+	}
+}
+
+func recall(ctx context.Context, cfg Config, pools []PoolConfig) error {
 	storage, err := rootStorage(cfg)
 	if err != nil {
 		return err

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
@@ -58,18 +61,56 @@ func poolOfCopy(c *tarnv1.StoredCopy) string {
 
 func isMemberCopy(c *tarnv1.StoredCopy) bool { return c.GetLabel().GetMemberName() != "" }
 
-// isBelow reports whether c is the copy of a member below root, which is of a group or of another member.
-func isBelow(c, root *tarnv1.StoredCopy) bool {
-	if !isMemberCopy(root) {
-		return isMemberCopy(c) && c.GetLabel().GetGroupId() == root.GetShareId()
+// nameBelow returns the name that the dataset of c had below that of root, which is the copy of a group or of a member.
+// It returns "" if it was not below. If the cluster has forgotten a member, it goes by the names of the copies.
+func nameBelow(c, root *tarnv1.StoredCopy) string {
+	name, prefix := c.GetLabel().GetMemberName(), root.GetLabel().GetMemberName()+"/"
+	switch group := c.GetLabel().GetGroupId(); {
+	case isMemberCopy(c) && !isMemberCopy(root) && group == root.GetShareId():
+		return name
+	case isMemberCopy(c) && isMemberCopy(root) && group == root.GetLabel().GetGroupId():
+	case c.GetLabel() == nil || root.GetLabel() == nil && c.GetGroupId() == root.GetGroupId():
+		name, prefix = cmp.Or(c.GetFormerDataset(), c.GetDataset()), cmp.Or(root.GetFormerDataset(), root.GetDataset())+"/"
+	default:
+		return ""
 	}
-	return c.GetLabel().GetGroupId() == root.GetLabel().GetGroupId() && strings.HasPrefix(c.GetLabel().GetMemberName(), root.GetLabel().GetMemberName()+"/")
+	if rest, below := strings.CutPrefix(name, prefix); below {
+		return rest
+	}
+	return ""
 }
 
-// wasBelow is isBelow that goes by the datasets' names if the cluster has forgotten the member.
+// leftAt returns when the dataset of a copy left its tree, or nil.
+func leftAt(c *tarnv1.StoredCopy) *timestamppb.Timestamp {
+	return cmp.Or(c.GetAsideAt(), c.GetLeftAt())
+}
+
+// isFormerMember reports whether a copy is of a member that has left its tree.
+func isFormerMember(c *tarnv1.StoredCopy) bool {
+	return c.GetAsideAt() != nil || isMemberCopy(c) && c.GetLeftAt() != nil && !c.GetDivergent()
+}
+
+// wasBelow reports whether the dataset of c was ever below that of root. The states that a share has left behind have
+// nothing below them, and the present members are not below a former one of their parent's name.
 func wasBelow(c, root *tarnv1.StoredCopy) bool {
-	named := strings.HasPrefix(cmp.Or(c.GetFormerDataset(), c.GetDataset()), root.GetDataset()+"/")
-	return isBelow(c, root) || !isMemberCopy(c) && named && (c.GetLabel() == nil || c.GetGroupId() == root.GetGroupId())
+	if isFormerMember(root) {
+		return nameBelow(c, root) != "" && leftAt(c) != nil
+	}
+	return nameBelow(c, root) != "" && !root.GetDivergent()
+}
+
+// together is the time within which the members of a destroyed branch are put aside.
+const together = 10 * time.Minute
+
+// comesWith reports whether the copy c fits below root in a recovery.
+func comesWith(c, root *tarnv1.StoredCopy) bool {
+	switch {
+	case !wasBelow(c, root) || poolOfCopy(c) != poolOfCopy(root):
+		return false
+	case isFormerMember(root):
+		return isFormerMember(c) && leftAt(c).AsTime().Sub(leftAt(root).AsTime()).Abs() < together
+	}
+	return isMemberCopy(c) && !c.GetDivergent()
 }
 
 // isAhead reports whether a copy has states after the newest moment of its group.

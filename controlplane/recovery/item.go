@@ -3,7 +3,6 @@ package recovery
 import (
 	"cmp"
 	"path"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -62,8 +61,8 @@ func (item *Item) labelOf(c *tarnv1.StoredCopy) *tarnv1.CopyLabel {
 	}
 	switch root := item.Root(); {
 	case c != root:
-		label.MemberName = strings.TrimPrefix(label.GetMemberName(), root.GetLabel().GetMemberName()+"/")
-	case isMemberCopy(c) && len(item.copies) > 1: // a branch becomes a group
+		label.MemberName = nameBelow(c, root)
+	case label.GetTree() == nil && len(item.copies) > 1: // a branch becomes a group
 		label.MemberName, label.Tree, label.SizeGib = "", &tarnv1.Tree{OwnPaths: true}, 0
 	case isMemberCopy(c) || c.GetDivergent() || item.plan.Request.GetAlone() && label.GetTree() != nil: // it has no quota
 		label.MemberName, label.Tree, label.SizeGib = "", nil, 0

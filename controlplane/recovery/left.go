@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -33,6 +34,9 @@ func (r *planner) leftBehind(items []*Item) (left []*tarnv1.LeftCopy) {
 			left = append(left, r.leave(c, items, coming))
 		}
 	}
+	for _, item := range items {
+		left = append(left, r.neverCopied(item)...)
+	}
 	return append(left, r.withoutCopy(coming, former)...)
 }
 
@@ -54,28 +58,56 @@ func (r *planner) isCurrent(c *tarnv1.StoredCopy, alive bool) bool {
 // leave returns the entry of a copy that stays behind.
 func (r *planner) leave(c *tarnv1.StoredCopy, items []*Item, coming arrivals) *tarnv1.LeftCopy {
 	out := &tarnv1.LeftCopy{Name: c.GetName(), Dataset: c.GetDataset(), NewestAt: c.GetNewestAt(), Reason: coming.whyLeft(c)}
-	below := slices.ContainsFunc(items, func(item *Item) bool { return wasBelow(c, item.Root()) })
+	above := slices.IndexFunc(items, func(item *Item) bool { return wasBelow(c, item.Root()) })
 	switch {
-	case below && r.Request.GetAlone():
+	case above >= 0 && r.Request.GetAlone():
 		out.Reason = tarnv1.LeftReason_LEFT_REASON_NOT_ASKED
 		return out
 	case r.lacksState(c):
 		out.Reason = tarnv1.LeftReason_LEFT_REASON_NO_STATE
 	}
-	out.Missing = below && coming[c.GetShareId()] == nil && r.wasThere(c)
+	out.Missing = above >= 0 && coming[c.GetShareId()] == nil && r.wasThere(c, items[above])
 	return out
 }
 
-// wasThere reports whether the dataset of a copy is known to have been in its tree at the requested time, or is there now.
-func (r *planner) wasThere(c *tarnv1.StoredCopy) bool {
-	gone := cmp.Or(c.GetAsideAt(), c.GetLeftAt())
-	if r.Request.GetAt() == nil {
-		_, known := r.View.Share(c.GetShareId())
-		return gone == nil && known && !c.GetDivergent()
+// momentOf returns the time at which the tree of an item is asked for. With marked states it is just before the newest mark.
+func (r *planner) momentOf(item *Item) time.Time {
+	switch {
+	case r.Request.GetAt() == nil:
+		return r.Now
+	case r.Request.GetConsistent():
+		return item.GetMoment().AsTime().Add(-time.Nanosecond)
 	}
-	at := r.Request.GetAt().AsTime()
+	return r.Request.GetAt().AsTime()
+}
+
+// wasThere reports whether the dataset of a copy is known to have been in its tree at the moment of an item.
+func (r *planner) wasThere(c *tarnv1.StoredCopy, item *Item) bool {
+	at, left := r.momentOf(item), leftAt(c)
+	if _, known := r.View.Share(c.GetShareId()); left == nil && (c.GetDivergent() || !known && r.Request.GetAt() == nil) {
+		return false
+	}
 	oldest := cmp.Or(c.GetOldestAt(), c.GetAtTime().GetTakenAt())
-	return oldest != nil && !oldest.AsTime().After(at) && (gone == nil || gone.AsTime().After(at))
+	return oldest != nil && !oldest.AsTime().After(at) && (left == nil || left.AsTime().After(at))
+}
+
+// neverCopied returns the present members below the root of a new share of which the host has no copy at all.
+func (r *planner) neverCopied(item *Item) (left []*tarnv1.LeftCopy) {
+	root, has := item.Root(), map[string]bool{}
+	if !item.fresh || r.Request.GetAlone() || isFormerMember(root) || root.GetDivergent() {
+		return nil
+	}
+	for _, c := range r.copies {
+		has[c.GetShareId()] = true
+	}
+	group, _ := r.View.Share(root.GetLabel().GetGroupId())
+	for _, m := range r.View.MembersOf(group) {
+		below := !isMemberCopy(root) || strings.HasPrefix(m.GetMemberName(), root.GetLabel().GetMemberName()+"/")
+		if below && !has[m.GetId()] && !m.GetCreatedAt().AsTime().After(r.momentOf(item)) {
+			left = append(left, &tarnv1.LeftCopy{Name: m.GetName(), Reason: tarnv1.LeftReason_LEFT_REASON_NO_COPY, Missing: true})
+		}
+	}
+	return left
 }
 
 // contents returns an entry for each share, group and backup of which the host has a copy.

@@ -69,19 +69,28 @@ func (r *planner) placeFresh(item *Item) {
 	if item.share, _ = r.View.Share(item.GetShareId()); item.share != nil {
 		item.Kind = tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN
 	}
+	if raftfsm.Recovering(item.share) { // its members are settled
+		item.copies = slices.DeleteFunc(slices.Clone(item.copies), func(c *tarnv1.StoredCopy) bool { return !r.hasBegun(item, c) })
+	}
 	if other := r.shareAt(item.GetDataset()); item.share == nil && other != nil || item.share != nil && r.isOutdated(item) {
 		other = cmp.Or(item.share, other)
-		item.Obstacle = fmt.Sprintf("%s on %s is the share %s of %s, and has other data than those asked for (%s); name another dataset with --into, or delete that share",
+		item.Obstacle = fmt.Sprintf("%s on %s is the share %s of %s, and may have other data than those asked for (%s); name another dataset with --into",
 			item.GetDataset(), r.To.GetName(), other.GetName(), stamp(other.GetCreatedAt()), cmp.Or(other.GetDescription(), "it has no description"))
 	} else if item.share == nil && r.To == r.From && item.pool == poolOfCopy(c) {
 		item.Obstacle = "the copy is on that pool already; name another with --to HOST#POOL, or read it there with `zfs clone`"
 	}
 }
 
-// isOutdated reports whether the recovery of the newest state is over, and the copies have got states since it began.
+// hasBegun reports whether the cluster has the new share of one of an item's copies.
+func (r *planner) hasBegun(item *Item, c *tarnv1.StoredCopy) bool {
+	_, known := r.View.Share(r.freshID(item, c))
+	return known
+}
+
+// isOutdated reports whether the recovery of the newest state is over, and there are new states or members since it began.
 func (r *planner) isOutdated(item *Item) bool {
 	newer := func(c *tarnv1.StoredCopy) bool {
-		return c.GetNewestAt().AsTime().After(item.share.GetCreatedAt().AsTime())
+		return c.GetNewestAt().AsTime().After(item.share.GetCreatedAt().AsTime()) || !r.hasBegun(item, c)
 	}
 	return r.Request.GetAt() == nil && !raftfsm.Recovering(item.share) && !item.IsBackup() && slices.ContainsFunc(item.copies, newer)
 }

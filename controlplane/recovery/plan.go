@@ -166,7 +166,7 @@ func (r *planner) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*Item,
 		return nil, gate.Invalid("at", "%s has no such state of %q at or before %s; `tarn history SHARE` lists the states, or `tarn offsite list SHARE` on an off-site host",
 			r.From.GetName(), c.GetName(), stamp(r.Request.GetAt()))
 	}
-	if (c.GetLabel().GetTree() != nil || item.fresh && isMemberCopy(c)) && !c.GetDivergent() && !r.Request.GetAlone() {
+	if (c.GetLabel().GetTree() != nil || item.fresh && (isMemberCopy(c) || isFormerMember(c))) && !r.Request.GetAlone() {
 		r.addMembers(item, named)
 	}
 	r.place(item, owner)
@@ -214,8 +214,7 @@ func (r *planner) checkAllLost(s *tarnv1.Share, c *tarnv1.StoredCopy) error {
 func (r *planner) addMembers(item *Item, named []*tarnv1.StoredCopy) {
 	root, taken := item.copies[0], map[string]bool{item.copies[0].GetShareId(): true}
 	for _, c := range r.copies {
-		name := c.GetLabel().GetMemberName()
-		member := isBelow(c, root) && poolOfCopy(c) == poolOfCopy(root) && !c.GetDivergent()
+		name, member := nameBelow(c, root), comesWith(c, root)
 		s, known := r.View.Share(c.GetShareId())
 		wanted := !r.isFormer(c) || root.GetFormer() || slices.Contains(named, c)
 		if item.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN { // its members are settled
@@ -226,6 +225,6 @@ func (r *planner) addMembers(item *Item, named []*tarnv1.StoredCopy) {
 		}
 	}
 	slices.SortStableFunc(item.copies, func(a, b *tarnv1.StoredCopy) int {
-		return strings.Compare(a.GetLabel().GetMemberName(), b.GetLabel().GetMemberName())
+		return strings.Compare(nameBelow(a, root), nameBelow(b, root))
 	})
 }

@@ -83,6 +83,8 @@ type site struct {
 	*apitest.Server
 	disk              []dataset
 	labelled, offsite bool
+	// edit changes each copy. It may be nil.
+	edit func(*tarnv1.StoredCopy)
 }
 
 func newSite(t *testing.T) *site {
@@ -105,7 +107,10 @@ func (s *site) plan(req *tarnv1.RecoverSharesRequest) ([]*recovery.Item, []*tarn
 	in.From = proto.CloneOf(from)
 	in.From.Offsite = s.offsite
 	for _, d := range s.disk {
-		in.Copies = append(in.Copies, d.stored(req, s.labelled))
+		c := d.stored(req, s.labelled)
+		if in.Copies = append(in.Copies, c); s.edit != nil {
+			s.edit(c)
+		}
 	}
 	return recovery.Plan(in)
 }
@@ -145,7 +150,7 @@ func with(req *tarnv1.RecoverSharesRequest, more *tarnv1.RecoverSharesRequest) *
 
 var tree = []dataset{
 	{name: "data", states: []int{1, 9}, marked: []int{1}},
-	{name: "data/home", states: []int{2, 8}, marked: []int{2}},
+	{name: "data/home", states: []int{2, 4, 8}, marked: []int{4}},
 	{name: "data/home/ann", states: []int{2, 5, 7}},
 	{name: "data/home/bob", states: []int{2, 3}, destroyed: 6},
 	{name: "data/home/new", states: []int{8}},
@@ -164,12 +169,12 @@ func TestPlans(t *testing.T) {
 		"by the copy's name":   {ask("tank/data/home2", 0), "NEW tank/b@1 |"},
 		"a leaf":               {ask("data/home/ann", 6), "NEW tank/b@5 |"},
 		"a destroyed leaf":     {ask("data/home/bob", 0), "NEW tank/b@3 |"},
-		"before a destruction": {ask("data/home", 5), "NEW tank/b@2 tank/b/ann@5 | data/home/new:NO_STATE !data/home/bob:DIVERGENT"},
-		"after a destruction":  {ask("data/home", 7), "NEW tank/b@2 tank/b/ann@7 | data/home/new:NO_STATE data/home/bob:DIVERGENT"},
+		"before a destruction": {ask("data/home", 5), "NEW tank/b@4 tank/b/ann@5 | data/home/new:NO_STATE !data/home/bob:DIVERGENT"},
+		"after a destruction":  {ask("data/home", 7), "NEW tank/b@4 tank/b/ann@7 | data/home/new:NO_STATE data/home/bob:DIVERGENT"},
 		"before any state":     {ask("data/home", 1), "has no such state"},
 		"an unknown name":      {ask("home", 0), "has no copy of"},
-		"a member without a mark": {
-			with(ask("data/home", 7), &tarnv1.RecoverSharesRequest{Consistent: true}), "NEW tank/b@2 | data/home/new:NO_STATE !data/home/ann:NO_STATE data/home/bob:NO_STATE",
+		"members without a mark": {
+			with(ask("data/home", 9), &tarnv1.RecoverSharesRequest{Consistent: true}), "NEW tank/b@4 | data/home/new:NO_STATE !data/home/ann:NO_STATE !data/home/bob:NO_STATE",
 		},
 		"alone": {
 			with(ask("data/home", 0), &tarnv1.RecoverSharesRequest{Alone: true}), "NEW tank/b@8 | data/home/new:NOT_ASKED data/home/ann:NOT_ASKED data/home/bob:NOT_ASKED",
@@ -181,6 +186,24 @@ func TestPlans(t *testing.T) {
 				t.Errorf("%s, labelled %t:\n got %s\nwant %s", name, s.labelled, got, c.want)
 			}
 		}
+	}
+}
+
+func TestDestroyedBranchOfAForgottenGroup(t *testing.T) {
+	s, req := newSite(t), ask("data/a", 0)
+	s.disk = []dataset{{name: "data/a", states: []int{1}, destroyed: 9}, {name: "data/a/b", states: []int{2}, destroyed: 9}, {name: "data/a/old", states: []int{3}, destroyed: 4}}
+	s.edit = func(c *tarnv1.StoredCopy) { c.Recorded = nil }
+	if got := s.account(req); got != "NEW tank/b@1 tank/b/b@2 | data/a/old:DIVERGENT" {
+		t.Error(got)
+	}
+}
+
+func TestStatesThatAParentLeftBehind(t *testing.T) {
+	s := newSite(t)
+	s.disk, s.labelled = tree, true
+	s.edit = func(c *tarnv1.StoredCopy) { c.Divergent = c.GetDivergent() || c.GetName() == "data/home" }
+	if got := s.account(ask("data/home", 0)); got != "NEW tank/b@8 |" {
+		t.Error(got)
 	}
 }
 
@@ -264,8 +287,13 @@ func (s *site) check(top dataset, req *tarnv1.RecoverSharesRequest) {
 		rest, below := strings.CutPrefix(d.name+"/", top.name+"/")
 		there := d.destroyed == 0
 		if at := req.GetAt().AsTime(); req.GetAt() != nil {
+			if req.GetConsistent() {
+				at = items[0].GetMoment().AsTime().Add(-time.Second)
+			}
 			there = !hour(d.states[0]).AsTime().After(at) && (there || hour(d.destroyed).AsTime().After(at))
 		}
+		// A dataset that shares the fate of its top comes with any state that fits.
+		there = there || d.destroyed == top.destroyed && (req.GetAt() == nil || d.stateFor(req) >= 0)
 		i := slices.IndexFunc(rows, func(row *tarnv1.RecoveredDataset) bool { return row.GetName() == d.name })
 		comes := i >= 0 && rows[i].GetDataset() == path.Join("tank/b", rest) && (req.GetAt() == nil || rows[i].GetState().GetGuid() == d.guid(d.stateFor(req)))
 		missing := slices.ContainsFunc(left, func(c *tarnv1.LeftCopy) bool { return c.GetName() == d.name && c.GetMissing() })

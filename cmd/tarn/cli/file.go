@@ -172,7 +172,7 @@ func (c *fileRestore) Run(ctx context.Context, a *app) error {
 			return err
 		}
 		when := cmp.Or(c.At.name, stateText(m.Name, cmp.Or(done.AsOf, m.Time)))
-		if m.State != nil && !done.Members {
+		if m.State != nil && !done.Members && m.State.Time.Equal(done.AsOf) {
 			when = stateText(m.State.Name, m.State.Time)
 		}
 		if !t.Live() && done.Files > 0 {

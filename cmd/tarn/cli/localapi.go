@@ -56,29 +56,35 @@ func (l localAPI) CatchUp(ctx context.Context, host, pool string) error {
 	}
 	all, err := l.replicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, Host: host})
 	var left []string
-	for _, r := range slices.DeleteFunc(all, func(r *tarnv1.Replica) bool { return r.GetPool() != pool }) {
-		if s, unread := l.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()}); err == nil && s.GetMemberName() == "" {
-			_, err = l.api.Replicas.ResyncReplica(ctx, &tarnv1.GetRequest{Id: r.GetId()})
-			left, err = append(left, r.GetId()), cmp.Or(unread, err)
+	for _, r := range slices.DeleteFunc(all, func(r *tarnv1.Replica) bool {
+		return r.GetPool() != pool || r.GetStatus() == tarnv1.Status_STATUS_DELETING
+	}) {
+		if s, _ := l.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()}); s.GetMemberName() != "" {
+			continue // it goes with its group
+		}
+		if _, refused := l.api.Replicas.ResyncReplica(ctx, &tarnv1.GetRequest{Id: r.GetId()}); refused != nil {
+			err = cmp.Or(err, refused)
+		} else {
+			left = append(left, r.GetId())
 		}
 	}
-	if err != nil || len(left) == 0 {
+	if len(left) == 0 {
 		return cmp.Or(err, errors.New("the cluster has no copy on it"))
 	}
-	return l.awaitCopies(ctx, "pool "+pool, host, left)
+	return cmp.Or(l.awaitCopies(ctx, host, pool, left), err)
 }
 
-// awaitCopies waits until replicas of a host are in sync, for as long as that host makes progress.
-func (l localAPI) awaitCopies(ctx context.Context, name, host string, left []string) error {
+// awaitCopies waits until replicas on a pool are in sync, for as long as data arrive on that pool.
+func (l localAPI) awaitCopies(ctx context.Context, host, pool string, left []string) error {
 	moved, waited := time.Now(), ""
-	return l.await(ctx, waitFlags{Timeout: math.MaxInt64}, name, func(ctx context.Context) (p progress, _ error) {
+	return l.await(ctx, waitFlags{Timeout: math.MaxInt64}, "pool "+pool, func(ctx context.Context) (p progress, _ error) {
 		for ; len(left) > 0; left = left[1:] {
 			r, err := l.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: left[0]})
 			if p = syncProgress(progress{done: true, text: l.replicaName(ctx, left[0])}, r); err == nil && p.done {
 				continue
 			}
-			receiving, _ := l.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, Host: host, Receiving: true, Limit: 1})
-			if len(receiving.GetReplicas()) > 0 || p.text != waited {
+			receiving, _ := l.replicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, Host: host, Receiving: true})
+			if slices.ContainsFunc(receiving, func(r *tarnv1.Replica) bool { return r.GetPool() == pool && r.GetObserved().GetError() == nil }) || p.text != waited {
 				moved, waited = time.Now(), p.text
 			}
 			if err == nil && time.Since(moved) > stuckAfter {

@@ -141,7 +141,7 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	}
 	host, _, _ := strings.Cut(req.GetToHost(), "#")
 	here := host == own.Name && os.Geteuid() == 0
-	if err := c.checkPool(plan, here); err != nil {
+	if err := c.checkPool(plan, here && !c.DryRun); err != nil {
 		return err
 	}
 	printRecovery(a.stderr, req, plan)
@@ -280,7 +280,10 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) {
 	host, _, _ := strings.Cut(req.GetFromHost(), "#")
 	for _, c := range plan.GetLeft() {
-		if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY {
+		if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY && c.GetMissing() {
+			fmt.Fprintf(w, "not recovered: %s has no copy of %q. `tarn replica list %s` shows its replicas\n", host, c.GetName(), shellWord(c.GetName()))
+			continue
+		} else if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY {
 			fmt.Fprintf(w, "not recovered: %q is lost, and %s has no complete copy that fits\n", c.GetName(), host)
 			continue
 		}

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"path"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -79,21 +78,30 @@ func missingRows(rows []*tarnv1.RecoveredDataset, listing string) (missing []str
 	return missing
 }
 
-// checkPool refuses a recovery into a pool that could not end with the former names. here means that root runs the command
-// on the receiving host.
-func (c *recoverFlags) checkPool(plan *tarnv1.Recovery, here bool) error {
+// checkPool refuses a recovery into a pool unless that is of a pool's backup. With look it also refuses a pool of this
+// machine that is in use, since it gets the properties of the former root.
+func (c *recoverFlags) checkPool(plan *tarnv1.Recovery, look bool) error {
+	if c.pool == "" {
+		return nil
+	}
 	for _, s := range plan.GetShares() {
-		if c.pool != "" && (len(s.GetRecorded()) == 0 || !s.GetGroup()) {
-			return usage("only the backup of a tree can come back as a pool").next("name a dataset, as in --into %s/restored", c.pool)
+		if source := s.GetRecorded()[s.GetDataset()].GetName(); source == "" || strings.Contains(source, "/") {
+			return usage("only the backup of a whole pool can come back as a pool").next("name a dataset, as in --into %s/restored", c.pool)
 		}
-		renames, _ := arrival(s.GetRecorded()).asPool(c.pool)
-		for _, args := range renames {
-			if _, free := runZFS("list", args[2]); here && free == nil {
-				return fail(exitRefused, "%s exists already", args[2]).next("name an empty pool, or a dataset, as in --into %s/restored", c.pool)
-			}
+	}
+	listing, _ := runZFS("list", "-H", "-r", "-o", "name", c.pool) // the plan has checked the pool
+	for name := range strings.Lines(listing) {
+		if top := topBelow(c.pool, strings.TrimSpace(name)); look && top != "" && top != formerRoot && top != "tarn" {
+			return fail(exitRefused, "pool %s is not empty: it has %[1]s/%s", c.pool, top).next("name an empty pool, or a dataset, as in --into %s/restored", c.pool)
 		}
 	}
 	return nil
+}
+
+// topBelow returns the first component of a dataset's name below root, or "".
+func topBelow(root, dataset string) string {
+	top, _, _ := strings.Cut(strings.TrimPrefix(dataset+"/", root+"/"), "/")
+	return top
 }
 
 // asPool returns the zfs commands that move the members from formerRoot up to a pool, and the arrival after them, in which the
@@ -103,11 +111,11 @@ func (all arrival) asPool(pool string) (renames [][]string, moved arrival) {
 		return nil, all
 	}
 	root := pool + "/" + formerRoot
-	moved = arrival{}
+	moved, renamed := arrival{}, map[string]bool{}
 	for _, name := range all.names() {
-		now := pool + strings.TrimPrefix(name, root)
-		if moved[now] = all[name]; path.Dir(name) == root {
-			renames = append(renames, []string{"rename", name, now})
+		moved[pool+strings.TrimPrefix(name, root)] = all[name]
+		if top := topBelow(root, name); top != "" && !renamed[top] {
+			renames, renamed[top] = append(renames, []string{"rename", root + "/" + top, pool + "/" + top}), true
 		}
 	}
 	moved[pool] = &tarnv1.RecordedDataset{Properties: all[root].GetProperties()} // it has not the key of the former root

@@ -1,11 +1,9 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"slices"
@@ -183,30 +181,16 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 		if err != nil || strings.Contains(pool, "/") {
 			return nil, command.Fail(command.ExitNotFound, "there is no pool %s on this machine", pool).Next("`zpool list` has their names, and `zpool import` those of the disks that are not imported")
 		}
+		if !d.agent.Offsite.Enabled && d.agent.Helper.Socket != "" {
+			steps = append(steps, step{"look for replicas of an earlier installation on " + pool, func(context.Context) error { return agent.AskRecall(*d.agent, pool) }})
+		}
 		steps = append(steps, step{"add pool " + pool + " to " + install.AgentFile + table, func(context.Context) error { return install.Append(install.AgentFile, table) }})
-	}
-	if len(steps) > 0 && !d.agent.Offsite.Enabled {
-		steps = append(steps, step{"look for replicas of an earlier installation", func(ctx context.Context) error { return recallAdded(ctx, len(d.agent.Pools)) }})
 	}
 	seeds, err := c.seedSteps(ctx, *d.agent)
 	if steps = append(seeds, steps...); len(steps) == 0 || err != nil {
 		return nil, err
 	}
 	return append(steps, tellDeadman(), a.startAgent()), nil
-}
-
-// recallAdded is recallReplicas for the pools after the first known ones. The helper is stopped, since it has the record in
-// memory; it starts again with the agent.
-func recallAdded(ctx context.Context, known int) error {
-	d, err := readDaemons()
-	if err = cmp.Or(err, install.Systemctl(ctx, "stop", "tarn-helper.service")); err != nil {
-		return err
-	}
-	d.agent.Logger = slog.New(slog.DiscardHandler)
-	if err := agent.RecallAdopted(ctx, *d.agent, d.agent.Pools[known:]); err != nil {
-		return errors.Join(err, install.Systemctl(ctx, "start", "tarn-helper.service"))
-	}
-	return nil
 }
 
 func tellDeadman() step {

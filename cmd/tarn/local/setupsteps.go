@@ -73,7 +73,7 @@ func recallReplicas(ctx context.Context) error {
 		return err
 	}
 	d.agent.Logger = slog.New(slog.DiscardHandler)
-	return agent.RecallAdopted(ctx, *d.agent, d.agent.Pools)
+	return agent.RecallAdopted(ctx, *d.agent)
 }
 
 func hasIdentity(dir string) bool { return install.Exists(filepath.Join(dir, identity.CertFile)) }

@@ -51,9 +51,10 @@ func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths m
 			shares = append(shares, dir)
 		}
 	}
-	t.addDeparted(byDir, all)
 	own := ownDir(byDir, t.Path, mount)
-	maps.DeleteFunc(byDir, func(dir string, _ replicas) bool { return dir != own && !within(t.Path, dir) })
+	addDeparted(byDir, all)
+	former := ownDir(byDir, t.Path, mount)
+	maps.DeleteFunc(byDir, func(dir string, _ replicas) bool { return dir != own && dir != former && !within(t.Path, dir) })
 	if err != nil || len(byDir) == 0 {
 		return shares, err
 	}
@@ -62,6 +63,8 @@ func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths m
 	}
 	t.own = cmp.Or(t.below[own], &fileSystem{dir: t.Path})
 	delete(t.below, own)
+	t.former = t.below[former]
+	delete(t.below, former)
 	switch members := slices.Collect(maps.Values(t.below)); {
 	case t.own.hasStates():
 	case slices.ContainsFunc(members, (*fileSystem).hasStates): // a container
@@ -126,9 +129,8 @@ func leftAt(d zfs.Dataset) (at time.Time) {
 	return at
 }
 
-// addDeparted gives the divergent copy of each former member the paths that it had below those of its parent. A directory
-// that has files now keeps its own states.
-func (t *Tree) addDeparted(byDir map[string]replicas, all []zfs.Dataset) {
+// addDeparted gives the divergent copy of each former member the paths that it had below those of its parent.
+func addDeparted(byDir map[string]replicas, all []zfs.Dataset) {
 	dirs := map[string][]string{}
 	for dir, set := range byDir {
 		for _, d := range set {
@@ -144,8 +146,7 @@ func (t *Tree) addDeparted(byDir map[string]replicas, all []zfs.Dataset) {
 			parent = path.Dir(parent)
 		}
 		for _, top := range dirs[parent] {
-			dir := filepath.Join(top, strings.TrimPrefix(former, parent))
-			if now, missing, err := t.onDisk(dir); byDir[dir] == nil && (!within(dir, t.Path) || err != nil || missing || now.isEmptyDir()) {
+			if dir := filepath.Join(top, strings.TrimPrefix(former, parent)); byDir[dir] == nil {
 				byDir[dir] = replicas{d}
 			}
 		}

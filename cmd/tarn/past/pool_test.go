@@ -1,6 +1,7 @@
 package past
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -163,18 +164,20 @@ func TestDestroyedMember(t *testing.T) {
 	p.sh(`echo mine >$D/ann/f; zfs snapshot -r $P/home@good; for i in $(seq 100); do ! zfs unmount $P/home/ann || break; done
 		zfs rename $P/home/ann $P/aside; zfs set mountpoint=none $P/aside; mkdir -p $D/ann
 		for mark in former=$P/home/ann reason=left_group since=$(date -u -d 1hour +%FT%TZ); do zfs set tarn:$mark $P/aside; done`)
-	for _, to := range []string{t.TempDir() + "/all", ""} {
-		tree := open(t, p.dir)
+	to := t.TempDir()
+	for _, c := range []struct{ path, to, file string }{{p.dir, to + "/all", to + "/all/ann/f"}, {p.dir + "/ann/f", to, to + "/f"}, {p.dir, "", p.dir + "/ann/f"}} {
+		tree := open(t, c.path)
 		m, err := tree.At("good", time.Time{})
 		must(t, err)
-		done, err := tree.Restore(t.Context(), m, to, false)
-		must(t, err)
-		if must(t, tree.Close()); to != "" {
-			equal(t, shell(t, to, "cat ann/f"), "mine")
-		}
-		equal(t, len(done.Unread) == 1, to == "")
+		done, err := tree.Restore(t.Context(), m, c.to, false)
+		must(t, errors.Join(err, errors.Join(done.Unread...), tree.Close()))
+		equal(t, p.sh("cat "+c.file), "mine")
 		equal(t, done.AsOf, m.Time)
 	}
+	p.sh("zfs set tarn:since=2020-01-01T00:00:00Z $P/aside; echo plain >$D/ann/f; zfs snapshot $P/home@later; rm -r $D/ann")
+	_, err := restore(t, p.dir+"/ann", "", false)
+	must(t, err)
+	equal(t, p.sh("cat $D/ann/f"), "plain")
 }
 
 func TestBelowABindMount(t *testing.T) {

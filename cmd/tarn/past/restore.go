@@ -44,6 +44,8 @@ type Result struct {
 type copier struct {
 	*Tree
 	Result
+	// from is the file system that had the path at the moment.
+	from      *fileSystem
 	moment    Moment
 	overwrite bool
 	// links has the first copy of each inode that has several names.
@@ -63,9 +65,14 @@ type place struct {
 // Restore copies the path, as of a moment, to target, or else to its own place. An existing directory gets the entries
 // that it lacks. With overwrite the files that differ are replaced. Nothing is ever deleted.
 func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite bool) (_ Result, err error) {
-	c := &copier{Tree: t, moment: m, overwrite: overwrite, links: map[[2]uint64]*place{}}
+	c := &copier{Tree: t, from: t.own, moment: m, overwrite: overwrite, links: map[[2]uint64]*place{}}
 	if c.Target, err = t.targetOf(target); err != nil {
 		return c.Result, err
+	}
+	if f := t.former; f != nil && f.wasThere(m) && f.unreadable != nil {
+		return c.Result, f.unreadable
+	} else if f != nil && f.wasThere(m) && f.stateOf(m) != nil {
+		c.from, c.moment.State = f, f.stateOf(m)
 	}
 	source, err := c.source(ctx, t.Path)
 	if c.Dir = source.isDir(); err == nil && c.Dir {
@@ -75,30 +82,16 @@ func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite b
 		return c.Result, err
 	}
 	maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return !f.wasThere(m) })
-	if c.Target == t.Path {
-		c.skipUnmounted()
+	if c.Target == t.Path { // the place of a copy that is not mounted has to stay empty
+		maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return !f.live && f.unreadable == nil && f.left.IsZero() })
 	}
-	c.Members, c.AsOf = len(t.below) > 0, t.newestAt(m)
+	c.Members, c.AsOf = len(t.below) > 0, t.newestAt(c.moment)
 	err = c.begin(ctx, source)
 	c.Bytes = t.Progress.Bytes.Load()
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		err = command.Fail(command.ExitFailure, "there is no room for %s: %w", command.FileWord(c.Target), err).Next("free space or raise the quota, or name another disk with --to")
 	}
 	return c.Result, err
-}
-
-// skipUnmounted leaves out the datasets that are not mounted, since their places have to stay empty. It names those that
-// are gone, whose files would otherwise be missing unnoticed.
-func (c *copier) skipUnmounted() {
-	for _, dir := range slices.Sorted(maps.Keys(c.below)) {
-		f := c.below[dir]
-		if f.live || f.unreadable != nil {
-			continue
-		}
-		if delete(c.below, dir); !f.left.IsZero() && f.stateOf(c.moment) != nil {
-			c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: dir, Err: errors.New("it was a dataset of its own; --to restores its files elsewhere, and `tarn recover` the dataset")})
-		}
-	}
 }
 
 // newestAt returns the time of the newest of the states that a moment selects, or zero.
@@ -141,7 +134,7 @@ func noDirectory(dir string) error {
 func (c *copier) source(ctx context.Context, path string) (e entry, err error) {
 	missing := true
 	if c.moment.State != nil {
-		e, missing, err = c.lookUp(ctx, c.own, c.moment.State, path)
+		e, missing, err = c.lookUp(ctx, c.from, c.moment.State, path)
 	}
 	switch {
 	case err != nil || !missing:

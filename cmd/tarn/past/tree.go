@@ -86,6 +86,8 @@ type Tree struct {
 
 	// own has Path. It has no states if Path is in a container.
 	own *fileSystem
+	// former had Path before it left the tree. It may be nil.
+	former *fileSystem
 	// below has the file systems below Path by their directories, and findBelow fills it down to a depth.
 	below     map[string]*fileSystem
 	findBelow func(ctx context.Context, depth int) error

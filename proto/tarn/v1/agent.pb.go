@@ -4778,7 +4778,7 @@ type StoredCopy struct {
 	Recorded *RecordedDataset       `protobuf:"bytes,431,opt,name=recorded,proto3" json:"recorded,omitempty"`
 	GroupId  string                 `protobuf:"bytes,432,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	OldestAt *timestamppb.Timestamp `protobuf:"bytes,440,opt,name=oldest_at,json=oldestAt,proto3" json:"oldest_at,omitempty"`
-	// For a divergent copy: when it was put aside, and the name that it had.
+	// For the divergent copy of a member that has left its group: when it was put aside, and the name that it had.
 	AsideAt       *timestamppb.Timestamp `protobuf:"bytes,441,opt,name=aside_at,json=asideAt,proto3" json:"aside_at,omitempty"`
 	FormerDataset string                 `protobuf:"bytes,442,opt,name=former_dataset,json=formerDataset,proto3" json:"former_dataset,omitempty"`
 	unknownFields protoimpl.UnknownFields
