@@ -193,6 +193,8 @@ func (l *layout) succeed(rep *tarnv1.Replica) step {
 		}
 	}
 	switch {
+	case err != nil && l.givenUp(rep.GetHostId()) && onHost(l.home, l.target(rep).GetHostId()):
+		return step{action: actDelete, why: errors.New("its host is given up, and no other has room: the share is left with one replica less")}
 	case err != nil:
 		return step{stuck: true, why: nowhere{rep, err}}
 	case rep == l.owner && l.endsAddress(nil, at.Zone):

@@ -37,7 +37,7 @@ var stored = map[string]struct {
 	"074b574.tar.gz":  {raftfsm.Version7, "13473090479733415180", 3},
 	"d900d7c.tar.gz":  {raftfsm.Version8, "423692065491820515", 6},
 	"1ce155b7.tar.gz": {raftfsm.Version9, "3609053184990976443", 7},
-	"8227943f.tar.gz": {raftfsm.Version10, "12537886356316154415", 8},
+	"8227943f.tar.gz": {raftfsm.Version10, "12537886356316154415", 7},
 }
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a

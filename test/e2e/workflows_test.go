@@ -102,7 +102,7 @@ func workflows(t *testing.T, older bool) {
 
 	c.check(c.Kill(t.Context(), "agent3"))
 	c.eventually(time.Minute, "the host is silent", func(context.Context) error {
-		if s := c.tarn("host", "failover", "agent3", "--dry-run"); !strings.Contains(s.stdout, "agent2 (") {
+		if s := c.tarn("host", "failover", "agent3", "--dry-run"); s.code != 0 || !strings.Contains(s.stdout, "agent2 (") {
 			return errors.New(s.stdout + s.stderr)
 		}
 		return nil
