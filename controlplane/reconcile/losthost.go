@@ -49,7 +49,7 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 	return r.foreseeHost(hostID).sorted()
 }
 
-// ForeseeZone is ForeseeHost for the hosts of a zone. If none of them is lost, it says what their loss would cost.
+// ForeseeZone is ForeseeHost for the hosts of a zone. If none of them is lost, it predicts the cost of their loss.
 func ForeseeZone(policy Policy, view *raftfsm.View, observed *observe.Snapshot, zone string, hosts []*tarnv1.Host) (out LostHost) {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}, lostZone: zone}
 	var alive []ShareForecast

@@ -29,6 +29,8 @@ func (r *planner) usableCopies() (usable []*tarnv1.StoredCopy) {
 		} else if c.GetLabel() == nil && c.GetRecorded() != nil {
 			c.Label = backupLabel(c, r.Copies)
 			c.Name = cmp.Or(c.GetLabel().GetName(), c.GetName())
+		} else if c.GetLabel() == nil && !r.From.GetOffsite() && !c.GetDivergent() {
+			c.Label = treeLabel(c, r.Copies)
 		}
 		if gate.IsUUID(c.GetShareId()) && gate.IsUUID(c.GetReplicaId()) && HasPool(r.From, poolOfCopy(c)) && (r.FromPool == "" || poolOfCopy(c) == r.FromPool) {
 			usable = append(usable, c)
@@ -52,6 +54,26 @@ func backupLabel(c *tarnv1.StoredCopy, all []*tarnv1.StoredCopy) *tarnv1.CopyLab
 		return nil
 	}
 	return label
+}
+
+// treeLabel returns a label for the copy of a tree's root or member that the cluster does not know, from the marks and the
+// names of all copies. It returns nil for other copies, and if the root is a container, whose copy lies elsewhere.
+func treeLabel(c *tarnv1.StoredCopy, all []*tarnv1.StoredCopy) *tarnv1.CopyLabel {
+	for _, other := range all {
+		root, member := other, c
+		if c.GetShareId() == c.GetGroupId() {
+			root, member = c, other
+		}
+		name, below := strings.CutPrefix(member.GetDataset(), root.GetDataset()+"/")
+		switch label := (&tarnv1.CopyLabel{Name: c.GetName(), GroupId: c.GetGroupId(), MemberName: name}); {
+		case !below || member.GetGroupId() != root.GetShareId() || root.GetDivergent() || !gate.IsLabel(label):
+		case c == root:
+			return &tarnv1.CopyLabel{Name: c.GetName(), GroupId: c.GetGroupId(), Tree: &tarnv1.Tree{}}
+		default:
+			return label
+		}
+	}
+	return nil
 }
 
 func poolOfCopy(c *tarnv1.StoredCopy) string {

@@ -116,7 +116,7 @@ func (r *planner) named(name string) (*tarnv1.StoredCopy, error) {
 	}
 	switch {
 	case len(best) == 0:
-		return nil, &raftfsm.Error{Code: raftfsm.NotFound, Message: fmt.Sprintf("%s has no copy of %q; `tarn offsite list` on an off-site host has the names", r.From.GetName(), name)}
+		return nil, &raftfsm.Error{Code: raftfsm.NotFound, Message: fmt.Sprintf("%s has no copy of %q; `tarn recover --from %[1]s` lists its copies", r.From.GetName(), name)}
 	case len(best) == 1 || !r.Request.GetBeside():
 		return best[0], nil
 	}

@@ -198,6 +198,17 @@ func TestDestroyedBranchOfAForgottenGroup(t *testing.T) {
 	}
 }
 
+func TestTreeOfAnotherCluster(t *testing.T) {
+	s := newSite(t)
+	s.disk, s.edit = tree, func(c *tarnv1.StoredCopy) { c.Recorded = nil }
+	if got := s.account(ask("data/home", 5)); got != "NEW tank/b@4 tank/b/ann@5 | data/home/new:NO_STATE !data/home/bob:DIVERGENT" {
+		t.Error(got)
+	}
+	if got := s.account(ask("data", 0)); strings.Count(got, "@") != 5 {
+		t.Error(got)
+	}
+}
+
 func TestStatesThatAParentLeftBehind(t *testing.T) {
 	s := newSite(t)
 	s.disk, s.labelled = tree, true
