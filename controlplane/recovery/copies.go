@@ -65,11 +65,14 @@ func treeLabel(c *tarnv1.StoredCopy, all []*tarnv1.StoredCopy) *tarnv1.CopyLabel
 			root, member = c, other
 		}
 		name, below := strings.CutPrefix(member.GetDataset(), root.GetDataset()+"/")
-		switch label := (&tarnv1.CopyLabel{Name: c.GetName(), GroupId: c.GetGroupId(), MemberName: name}); {
-		case !below || member.GetGroupId() != root.GetShareId() || root.GetDivergent() || !gate.IsLabel(label):
-		case c == root:
-			return &tarnv1.CopyLabel{Name: c.GetName(), GroupId: c.GetGroupId(), Tree: &tarnv1.Tree{}}
-		default:
+		if !below || member.GetGroupId() != root.GetShareId() || root.GetDivergent() {
+			continue
+		}
+		label := &tarnv1.CopyLabel{Name: c.GetName(), GroupId: c.GetGroupId(), MemberName: name}
+		if c == root {
+			label.MemberName, label.Tree = "", &tarnv1.Tree{}
+		}
+		if gate.IsLabel(label) {
 			return label
 		}
 	}

@@ -178,7 +178,7 @@ func lostZone(s *site, s1, s2 *server) {
 	w.types("tarn setup --join TOKEN --witness")
 	s1.off()
 	s2.until("tarn zone list | grep '1 down'")
-	s2.types("tarn zone failover az2 --yes --reason 'power cut'", "az2", "s1")
+	s2.types("tarn zone failover az2 --yes --reason 'power cut'", "az2", "s1 --attest-host-is-down") // without automatic failover a share is served in isolation
 	s2.takesWrites(home)
 	s1.on()
 	s1.isBack()
