@@ -3,6 +3,7 @@ package replicate
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/agent/naming"
@@ -59,6 +60,11 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 	if len(lacking) > 1 {
 		past = pastOf(peer, versions, lacking, clock, w.copies.hurry)
 		now.backlog, now.losing = len(past), before.losing
+		for _, v := range lacking {
+			if strings.HasPrefix(v.Name, naming.UserPrefix) && !past[v.GUID] { // each of these takes a pull, too
+				now.backlog++
+			}
+		}
 	}
 	if moved := before.base != 0 && before.base != now.base; moved {
 		if now.losing++; now.backlog < before.backlog || now.backlog <= 1 {
