@@ -193,10 +193,8 @@ func (l *layout) succeed(rep *tarnv1.Replica) step {
 		}
 	}
 	switch {
-	case err != nil && l.givenUp(rep.GetHostId()) && onHost(l.home, l.target(rep).GetHostId()):
-		return step{action: actDelete, why: errors.New("its host is given up, and no other has room: the share is left with one replica less")}
 	case err != nil:
-		return step{stuck: true, why: nowhere{rep, err}}
+		return step{stuck: true, why: nowhere{rep, l.lost(rep), err}}
 	case rep == l.owner && l.endsAddress(nil, at.Zone):
 		return l.keepsAddress()
 	}
@@ -206,12 +204,17 @@ func (l *layout) succeed(rep *tarnv1.Replica) step {
 // nowhere is the error of a replica whose heir has no place.
 type nowhere struct {
 	replica *tarnv1.Replica
+	lost    bool
 	cause   error
 }
 
 // Error implements error.
 func (e nowhere) Error() string {
-	return fmt.Sprintf("waits: replica %s has nowhere to go: %v. Add a host or a pool, or give up the copy with `tarn replica delete`", e.replica.GetId(), e.cause)
+	command := "tarn replica delete " + e.replica.GetId()
+	if e.lost {
+		command += " --force"
+	}
+	return fmt.Sprintf("waits: replica %s has nowhere to go: %v. Add a host or a pool, or give up the copy with `%s`", e.replica.GetId(), e.cause, command)
 }
 
 // Unwrap returns the cause.

@@ -220,7 +220,9 @@ func (l *layout) good(rep *tarnv1.Replica) bool {
 func (l *layout) remove(rep, heir *tarnv1.Replica) step {
 	others := l.all(func(o *tarnv1.Replica) bool { return o != rep && l.good(o) })
 	weak := l.find(func(o *tarnv1.Replica) bool { return o != rep && !l.good(o) })
-	if l.good(rep) && len(others) < l.promised() && weak != nil {
+	host := l.hostForDrain(rep.GetHostId())
+	overdue := l.away(host) && host.GetState() == tarnv1.HostState_HOST_STATE_UP // it may be back in a moment
+	if (l.good(rep) || overdue) && len(others) < l.promised() && weak != nil {
 		s := l.waits("for replica %s to be in_sync: without it there would be too few copies. `tarn replica delete %[1]s --force` gives it up", weak.GetId())
 		s.stuck = l.lost(weak) && !l.writtenOff(weak) || weak.GetStatus() == tarnv1.Status_STATUS_ERROR
 		return s

@@ -246,7 +246,7 @@ func (f *fleet) rest() {
 		if len(living) < promise && short.Missing == nil && !excused {
 			f.t.Fatalf("%s on %q has %d living replicas, and no reason", id, f.placement(id), len(living))
 		}
-		if len(living) >= promise && countDistinct(living) < f.zones[id] && short.Zone == "" && !excused {
+		if len(living) >= promise && countDistinct(living) < f.zones[id] && short.Zone == "" && short.Missing == nil && !excused {
 			f.t.Fatalf("%s on %q is in the zones %v, and that is no problem", id, f.placement(id), living)
 		}
 	}

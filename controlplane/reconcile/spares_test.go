@@ -104,15 +104,3 @@ func TestPlanForTheCopyOfATree(t *testing.T) {
 		w.after(2*time.Minute, want)
 	}
 }
-
-func TestDeadHostIsReplacedByThatOfTheOtherReplica(t *testing.T) {
-	w := zoneWorld(t, "a b")
-	w.addKept("s", "a", 2)
-	w.after(time.Minute, "A b")
-	w.hosts["b"].cut = true
-	w.run(time.Minute)
-	w.must(replacement("b", &tarnv1.DrainTarget{HostId: "a", Force: true}))
-	if w.after(time.Minute, "A"); w.shortfall("s").Missing == nil {
-		t.Error("nothing says that a replica is missing")
-	}
-}

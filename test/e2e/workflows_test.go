@@ -107,7 +107,13 @@ func workflows(t *testing.T, older bool) {
 		}
 		return nil
 	})
-	says(0, "host replace agent3 --by agent2 --yes", "1 of 1 share taken over", "host agent3 removed")
+	last := []string{"1 of 1 share taken over", "host agent3 removed"}
+	if !older { // no other host can take the copy, and only a person gives it up
+		says(codeRefused, "host replace agent3 --by agent2 --yes", last[0], "has nowhere to go", "--force")
+		says(0, "replica delete home/agent3 --force --yes --wait")
+		last = last[1:]
+	}
+	says(0, "host replace agent3 --by agent2 --yes", last...)
 	c.replicaAt(c.shareID("home"), "az2", isWritable)
 	c.hasFiles("home", "monday", "tuesday")
 }
