@@ -214,7 +214,7 @@ func (c *cluster) start(m *member) {
 	stream := listen(c.t, m.addr)
 	fsm := &listFSM{}
 	cfg := Config{ID: id, Dir: m.dir, Stream: stream, FSM: fsm, Peers: c, Timeouts: fast(),
-		Logger: slog.New(slog.NewTextHandler(testWriter{c.t}, &slog.HandlerOptions{Level: slog.LevelInfo}))}
+		Logger: slog.New(slog.NewTextHandler(newTestWriter(c.t), &slog.HandlerOptions{Level: slog.LevelInfo}))}
 	if m.config != nil {
 		m.config(&cfg)
 	}
@@ -262,10 +262,26 @@ func (m *member) ended() error {
 	}
 }
 
-type testWriter struct{ t testing.TB }
+// testWriter logs until the test ends. Raft's goroutines for connections may outlive it, and a later Log panics.
+type testWriter struct {
+	mu sync.Mutex
+	t  testing.TB // nil after the end
+}
 
-func (w testWriter) Write(p []byte) (int, error) {
-	if testing.Verbose() {
+func newTestWriter(t testing.TB) *testWriter {
+	w := &testWriter{t: t}
+	t.Cleanup(func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.t = nil
+	})
+	return w
+}
+
+func (w *testWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.t != nil && testing.Verbose() {
 		w.t.Log(string(bytes.TrimSpace(p)))
 	}
 	return len(p), nil
