@@ -59,6 +59,10 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		a := &tarnv1.InquiryAnswer_Copies{}
 		a.Copies, err = e.listCopies(ctx, q.Copies)
 		out.Answer = a
+	case *tarnv1.Inquiry_Arrival:
+		a := &tarnv1.InquiryAnswer_Arrival{}
+		a.Arrival, err = e.checkArrival(ctx, q.Arrival)
+		out.Answer = a
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
 		a.Base, err = e.foreseeBase(ctx, q.Base)

@@ -15,6 +15,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/internal/asof"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -169,7 +170,7 @@ func named(active []zfs.Dataset, shares map[string]string, name string) ([]zfs.D
 	those := func(keep func(zfs.Dataset) bool) []zfs.Dataset {
 		return slices.DeleteFunc(slices.Clone(active), func(d zfs.Dataset) bool { return !keep(d) })
 	}
-	if found := those(func(d zfs.Dataset) bool { return strings.HasPrefix(d.Name+"/", name+"/") }); len(found) > 0 {
+	if found := those(func(d zfs.Dataset) bool { return asof.Within(d.Name, name) }); len(found) > 0 {
 		top := found[0] // a backup may have other shares below it
 		return slices.DeleteFunc(found, func(d zfs.Dataset) bool {
 			return top.Name == name && d.Name != name && inventory.TreeOf(d) != inventory.TreeOf(top)
@@ -188,7 +189,7 @@ func named(active []zfs.Dataset, shares map[string]string, name string) ([]zfs.D
 		if i := slices.IndexFunc(found, func(d zfs.Dataset) bool { return inventory.MarksOf(d).Share == ids[0] }); root == "" && i >= 0 {
 			root = found[i].Name
 		}
-		found = slices.DeleteFunc(found, func(d zfs.Dataset) bool { return !strings.HasPrefix(d.Name+"/", root+"/"+member+"/") })
+		found = slices.DeleteFunc(found, func(d zfs.Dataset) bool { return !asof.Within(d.Name, root+"/"+member) })
 	}
 	if len(found) > 0 {
 		return found, nil

@@ -106,6 +106,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
 		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
+		arrivalFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -128,6 +129,9 @@ const treePastFeature = "tree_past"
 
 // recoveryFeature is the capability to list copies, to lend them, and to keep all states that a recovery brings.
 const recoveryFeature = "recovery"
+
+// arrivalFeature is the capability to compare datasets with the rows of a recovery.
+const arrivalFeature = "recovery_check"
 
 // backupFeature is the capability that share types with tarn:backup=on require.
 const backupFeature = extraspec.BackupKey

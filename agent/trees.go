@@ -15,6 +15,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/place"
 	"tarn/agent/tree"
+	"tarn/internal/asof"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -87,6 +88,9 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 		if delete(t.recovering, id); group.GetRecovering() {
 			t.recovering[id] = true
 		}
+		if worker != nil {
+			worker.SeeUncopied(uncopiedMembers(group, all))
+		}
 		return errors.Join(t.furnish(ctx, group, all), t.lookBack(ctx, group, all))
 	}
 	if worker == nil || group.GetGroupReverting() || !report.GetWritable() && report.GetDemoteAck() == nil {
@@ -120,6 +124,17 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	err = t.spare(ctx, group, uncopied) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
 	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
+}
+
+// uncopiedMembers returns the stays of a group's members whose first transfer to its pool has not ended.
+func uncopiedMembers(group *tarnv1.Assignment, all []*tarnv1.Assignment) (stays asof.Journal) {
+	for _, as := range all {
+		if as.GetGroupId() == group.GetGroupId() && as.GetPool() == group.GetPool() && as != group && as.GetRole() == tarnv1.Role_ROLE_SECONDARY && !as.GetEstablished() {
+			stays = append(stays, asof.JournalOf(as.GetStays())...)
+		}
+	}
+	slices.SortStableFunc(stays, func(a, b asof.Stay) int { return cmp.Compare(a.ID, b.ID) })
+	return stays
 }
 
 // inputOf returns the input for a survey of a group, and a text that changes with its members.

@@ -86,6 +86,7 @@ var methods = map[Method]kinds{
 	"SetReplicaKeep":             {it, all, it, noHistory},
 	"SetReplicaOffsite":          {it, all, it, it},
 	"RecoverReplica":             {it, all, it, it},
+	"CheckRecovery":              {it, all, it, it},
 	"RecoverShares":              {it, all, it, it},
 	"ResyncReplica":              {it, all, it, it},
 	"ResetReplicaStatus":         {it, it, it, it},

@@ -80,7 +80,7 @@ func (tx *txn) followCopy(s, said, group *tarnv1.Share) *tarnv1.Share {
 		next.Path = cmp.Or(said.GetPath(), next.GetPath())
 	}
 	if IsMember(s) {
-		next.MemberName, next.Name = said.GetMemberName(), memberShareName(group, said.GetMemberName())
+		tx.renameMember(next, group, said.GetMemberName())
 	}
 	if next.GetTree() != nil && said.GetTree() != nil {
 		next.Tree = proto.CloneOf(next.GetTree())

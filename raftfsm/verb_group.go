@@ -33,6 +33,7 @@ func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
 		members[m.GetId()] = m
 	}
 	for _, id := range c.GetDeparted() {
+		group = tx.noteDeparture(group, members[id])
 		tx.dismissMember(members[id])
 		delete(members, id)
 	}
@@ -42,7 +43,7 @@ func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
 	for _, id := range slices.Sorted(maps.Keys(c.GetRenamed())) {
 		if m, name := members[id], c.GetRenamed()[id]; m != nil && name != "" {
 			next := changeShare(m)
-			next.MemberName, next.Name = name, memberShareName(group, name)
+			tx.renameMember(next, group, name)
 			members[id] = tx.saveShare(m, next)
 		}
 	}

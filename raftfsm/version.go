@@ -42,7 +42,7 @@ const (
 	// An adopted share records the copy that it is to get.
 	Version10 = 10
 	// Version11 adds spares, moves of copies, tarn:repair_after, evacuated hosts, the replicas to which a share fails
-	// back, and losses that end by themselves.
+	// back, losses that end by themselves, and the stays of members.
 	Version11 = 11
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version11

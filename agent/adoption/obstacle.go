@@ -107,6 +107,7 @@ func (t Terms) checkReplica(c *Candidate) Obstacle {
 		return Obstaclef("dataset %s is in /etc/fstab, which would mount it at boot although another host may have taken over: take it out of there", c.Name)
 	case c.ResumeToken != "":
 		return Obstaclef("dataset %s is half received: finish that, or drop it (zfs receive -A)", c.Name)
+	case t.MayReplace(c):
 	case t.checkKey(c) != "":
 		return t.checkKey(c)
 	case t.Unrelated:
@@ -115,6 +116,12 @@ func (t Terms) checkReplica(c *Candidate) Obstacle {
 		return Obstaclef("dataset %s uses %d GiB, more than the %d GiB asked for: unmanage this and name a larger size, or none", c.Name, ceilGiB(c.Used), t.SizeGiB)
 	}
 	return ""
+}
+
+// MayReplace reports whether the dataset need not fit the root of its new source. That is so for the copy of a lost pool,
+// since a recovered pool has a new root.
+func (t Terms) MayReplace(c *Candidate) bool {
+	return t.InTree && !t.Member && t.Kind == place.Inert && inventory.IsPoolCopy(c.Dataset) && (c.Stray || c.Marks.Are(t.Replica))
 }
 
 // IsOrphan reports whether the dataset to adopt belongs to a replica that the cluster does not

@@ -190,6 +190,10 @@ func ForeseeHistory(ctx context.Context, e inventory.Engine, q *tarnv1.ManageQue
 		}
 		if inside && (!d.Volume || q.GetBackup()) {
 			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(d.Local(naming.MarkReceived)), time.Now())
+			found.UnsentSnapshots += unsent(q.GetKeepCopy(), versions[d.Name])
+		}
+		if d.Name == root && q.GetBackup() && (root == pool || inventory.IsPoolCopy(d)) {
+			found.MemberGuids = sampleGUIDs(versions)
 		}
 		if inside && q.GetSecondary() && d.Written > 0 && len(versions[d.Name]) > 0 {
 			found.ModifiedCount++
@@ -204,4 +208,21 @@ func ForeseeHistory(ctx context.Context, e inventory.Engine, q *tarnv1.ManageQue
 	}
 	found.ExpiringSnapshots = new(int32(expiring))
 	return nil
+}
+
+// unsent counts the snapshots that a new copy with a policy would not keep.
+func unsent(keep *tarnv1.KeepPolicy, versions zfs.History) int32 {
+	kept := retention.Kept(keep, versions, time.Now(), false)
+	return int32(len(slices.DeleteFunc(versions.Snapshots(), func(v zfs.Version) bool { return kept[v.GUID] })))
+}
+
+// sampleGUIDs returns the lowest GUIDs of a tree's snapshots. Two trees that have many in common have some of those, too.
+func sampleGUIDs(tree map[string][]zfs.Version) (all []uint64) {
+	for _, versions := range tree {
+		for _, v := range versions {
+			all = append(all, uint64(v.GUID))
+		}
+	}
+	slices.Sort(all)
+	return all[:min(len(all), 1024)]
 }

@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/naming"
 	"tarn/agent/place"
+	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -82,4 +83,10 @@ func CheckYield(origin, clone zfs.Dataset) error {
 		return &zfs.Error{Op: "destroy", Object: origin.Name, Class: zfs.ErrHasClones, Text: "a share uses its key", Next: "`tarn share delete " + MarksOf(clone).Share + "` first"}
 	}
 	return nil
+}
+
+// IsPoolCopy reports whether a dataset is the copy of a pool's root in a backup.
+func IsPoolCopy(d zfs.Dataset) bool {
+	source := properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name
+	return KindOf(d) == place.Inert && source != "" && !strings.Contains(source, "/")
 }

@@ -43,6 +43,8 @@ const (
 	MarkMoment = "tarn:moment"
 	// MarkTree is the id of the share group, on a dataset in place.
 	MarkTree = "tarn:tree"
+	// MarkStays is the text of an asof.Journal, on each dataset of a share group.
+	MarkStays = "tarn:stays"
 )
 
 // Marks of backups.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/internal/asof"
 	"tarn/zfs"
 )
 
@@ -29,6 +30,10 @@ const (
 	HoldStep      = "tarn.step."     // + id of the receiving replica: base and target of its last step, on the source
 	HoldDivergent = "tarn:divergent" // a divergent copy
 )
+
+// FormerRoot begins the name of the dataset in which the root of a recovered pool arrives, since ZFS cannot receive into
+// the root of a pool that has datasets.
+const FormerRoot = "former-root"
 
 // share8 returns the last eight characters of a share's id, which are random in a UUID version 7.
 func share8(share string) string { return share[max(0, len(share)-8):] }
@@ -149,4 +154,12 @@ func OthersAmong(versions []zfs.Version, replica string) bool {
 	return slices.ContainsFunc(versions, func(v zfs.Version) bool {
 		return v.Owner != "" && strings.TrimPrefix(v.Owner, ReleasedPrefix) != replica
 	})
+}
+
+// States describes snapshots for a restore. asked is a person's name for one of them, or "".
+func States(snapshots zfs.History, asked string) (all []asof.State) {
+	for _, v := range snapshots {
+		all = append(all, asof.State{GUID: uint64(v.GUID), Time: v.Creation, Marked: IsMarked(v.Name), Named: asked != "" && Means(asked, v.Name)})
+	}
+	return all
 }

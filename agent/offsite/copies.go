@@ -16,6 +16,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/properties"
+	"tarn/internal/asof"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -51,19 +52,19 @@ func (c Copy) Pool() string {
 func (c Copy) Group() string { return cmp.Or(c.Label.GetGroupId(), inventory.TreeOf(c.Dataset)) }
 
 // StateAt returns the newest state at or before a time, or the zero value.
-func (c Copy) StateAt(at time.Time) (state zfs.Version) {
-	for _, v := range c.States {
-		if !v.Creation.After(at) && !v.Creation.Before(state.Creation) {
-			state = v
-		}
+func (c Copy) StateAt(at time.Time) zfs.Version { return c.StateFor(asof.Query{At: at}) }
+
+// StateFor returns the state that a query selects, or the zero value.
+func (c Copy) StateFor(q asof.Query) zfs.Version {
+	if i := q.Pick(naming.States(c.States, "")); i >= 0 {
+		return c.States[i]
 	}
-	return state
+	return zfs.Version{}
 }
 
-// MarkedAt is StateAt among the states that `tarn mark` has taken.
-func (c Copy) MarkedAt(at time.Time) zfs.Version {
-	c.States = slices.DeleteFunc(slices.Clone(c.States), func(v zfs.Version) bool { return !naming.IsMarked(v.Name) })
-	return c.StateAt(at)
+func (c Copy) journal() asof.Journal {
+	_, journal := asof.Parse(c.Local(naming.MarkStays))
+	return journal
 }
 
 // Source describes the source of a backup's copy. It returns nil for other copies.
@@ -140,16 +141,13 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 		Dataset: c.Name, Guid: uint64(c.GUID), ShareId: c.ShareID, ReplicaId: marks.GetReplicaId(), Epoch: marks.GetEpoch(), Encrypted: c.Encrypted,
 		Divergent: c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: max(0, c.Used-c.below), States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
 		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
+		Stays: c.journal().Message(), DivergentReason: inventory.CopyOf(c.Dataset).GetReason(),
 	}
 	if aside := inventory.CopyOf(c.Dataset); aside.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_LEFT_GROUP {
 		m.AsideAt, m.FormerDataset = aside.GetCreatedAt(), aside.GetFormerDataset()
 	}
-	asked := c.StateAt
-	if q.GetConsistent() {
-		asked = c.MarkedAt
-	}
 	if q.GetAt() != nil {
-		m.AtTime = goalOf(asked(q.GetAt().AsTime()))
+		m.AtTime = goalOf(c.StateFor(asof.Query{At: q.GetAt().AsTime(), Consistent: q.GetConsistent()}))
 	}
 	if !c.Left.IsZero() {
 		m.LeftAt, m.Former = timestamppb.New(c.Left), time.Since(c.Left) > hold

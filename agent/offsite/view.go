@@ -9,13 +9,16 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"tarn/agent/naming"
 	"tarn/agent/properties"
+	"tarn/internal/asof"
 	"tarn/internal/mounts"
 	"tarn/zfs"
 )
@@ -32,24 +35,39 @@ type View struct {
 	Copy
 	State zfs.Version
 	Dir   string
+	// Member is the name that its dataset had below the one that is asked for.
+	Member string
 }
 
-// Members returns the states that the members of a group had at a time, parents first. root is the copy of the group's share.
-func Members(all []Copy, root Copy, at time.Time) []View {
-	byName := map[string]View{}
+// Members returns the states of the datasets that were below that of top at the time of q, parents first. It also returns
+// the names of those that were there, and have no such state.
+func Members(all []Copy, top Copy, q asof.Query) (views []View, missing []string) {
+	if top.Group() == "" {
+		return nil, nil
+	}
+	all = slices.DeleteFunc(slices.Clone(all), func(c Copy) bool {
+		return c.Group() != top.Group() || c.Pool() != top.Pool() || c.Divergent && !q.At.Before(top.Moment) && !top.Divergent
+	})
+	var copies []asof.Copy
+	var journal asof.Journal
 	for _, c := range all {
-		name, state := c.Label.GetMemberName(), c.StateAt(at)
-		there := c.Left.IsZero() || c.Left.After(at) || !root.Left.IsZero() && !c.Left.Before(root.Left)
-		if name != "" && c.Group() == root.ShareID && c.Pool() == root.Pool() && state.GUID != 0 && !c.Volume && there && filepath.IsLocal(name) &&
-			(!c.Divergent || at.Before(root.Moment) || root.Divergent) && state.Creation.After(byName[name].State.Creation) {
-			byName[name] = View{Copy: c, State: state}
+		if !top.Left.IsZero() && !c.Left.Before(top.Left) { // it was given up together with top
+			c.Left = time.Time{}
+		}
+		copies = append(copies, asof.Copy{ID: asof.ID(c.ShareID), Name: path.Join("/", c.Label.GetMemberName()), States: naming.States(c.States, ""), Left: c.Left})
+		journal = append(journal, c.journal()...)
+	}
+	q.ID, q.Name = asof.ID(top.ShareID), path.Join("/", top.Label.GetMemberName())
+	for _, row := range asof.Rows(copies, journal, q) {
+		switch name := strings.TrimPrefix(strings.TrimPrefix(row.Name, q.Name), "/"); {
+		case row.ID == q.ID || !asof.Within(row.Name, q.Name):
+		case row.Outcome.Missing():
+			missing = append(missing, name)
+		case row.Outcome == asof.Found:
+			views = append(views, View{Copy: all[row.Copy], State: all[row.Copy].States[row.State], Member: name})
 		}
 	}
-	var views []View
-	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		views = append(views, byName[name])
-	}
-	return views
+	return views, missing
 }
 
 // PlaceOf returns the directory for a member of a tree that is mounted at dir. The states above it are read-only, so the

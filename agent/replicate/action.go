@@ -18,7 +18,7 @@ const (
 	doInstallStaging  kind = "adopt received dataset"
 	doLoadKey         kind = "load encryption key"
 	doMark            kind = "mark dataset"
-	doNote            kind = "note the copy's progress"
+	doNote            kind = "update marks"
 	doKeepFlags       kind = "keep flags of streams"
 	doAbort           kind = "abort receive"
 	doAbortStaging    kind = "abort staged receive"
@@ -70,6 +70,7 @@ const (
 	doMove            kind = "repeat a rename"
 	doDropPlaceholder kind = "destroy placeholder"
 	doReunite         kind = "take children back"
+	doTakeFormerRoot  kind = "take over the former root"
 	doReadKey         kind = "look for a changed key"
 	doCheckSecrets    kind = "look for tarn's own keys"
 )

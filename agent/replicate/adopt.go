@@ -117,7 +117,10 @@ func (w *Worker) adoptDataset(ctx context.Context) error {
 	if w.s.following() {
 		role = inventory.RoleReplica
 	}
-	marks := w.newMarks(role).Properties()
+	marks := w.s.withStays(w.newMarks(role).Properties(), d)
+	if w.s.replacesRoot() {
+		marks[naming.MarkOp] = inventory.RebasePrefix + "0"
+	}
 	if w.s.kind() != "" { // it has no record
 		if err := w.addEarlier(ctx, d.Name, marks); err != nil {
 			return err

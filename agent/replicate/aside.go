@@ -170,7 +170,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
-	for _, mark := range []string{naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas} {
+	for _, mark := range []string{naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas, naming.MarkStays} {
 		if value := w.s.f.moved.Local(mark); value != "" {
 			props[mark] = value
 		}

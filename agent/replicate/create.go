@@ -71,7 +71,7 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 // it inherits that dataset's path and the record for giving it back.
 func (w *Worker) installStaging(ctx context.Context) error {
 	props := home.Fit(restingProps(w.newMarks(inventory.RoleReplica)), *w.s.f.staging)
-	maps.Copy(props, w.s.f.managed())
+	maps.Copy(w.s.withStays(props, *w.s.f.staging), w.s.f.managed())
 	maps.Copy(props, w.home().NewProperties())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }
 	props[naming.MarkReceived] = retention.Always.String()

@@ -137,6 +137,8 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 		return nil
 	case doAdoptDataset:
 		return w.adoptDataset(ctx)
+	case doTakeFormerRoot:
+		return w.takeFormerRoot(ctx)
 	case doLeaveLegacy:
 		return w.leaveLegacy(ctx)
 	case doPath:

@@ -29,6 +29,8 @@ type facts struct {
 	moved *zfs.Dataset
 	// carrier is a dataset that was put aside and still has its children, or "".
 	carrier string
+	// formerRoot is the dataset for which state.isFormerRoot holds, or "".
+	formerRoot string
 	// former is the dataset that has the assignment's ManagedFrom name, or nil. orphan means that the
 	// parent of that name no longer exists.
 	former *adoption.Candidate

@@ -59,7 +59,7 @@ func adoptionRules(s *state) []rule {
 	return []rule{
 		must(unfit != "", refuseManaging(unfit)),
 		must(s.following() && s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
-		must(s.following() && !s.compared && !replaced, do(doCompare)),
+		must(s.following() && !s.compared && !replaced && !s.replacesRoot(), do(doCompare)),
 		// Without a lease, the rules of an active replica would unmount it at once.
 		must(staying && !s.lease && !s.isSource(), do(doIdle)),
 		must(s.unclaimed(), do(doClaim)),

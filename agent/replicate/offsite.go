@@ -12,10 +12,13 @@ import (
 // inRecovery reports whether this is an off-site replica of a lost share. It has no source until that is back.
 func (s *state) inRecovery() bool { return s.a.GetOffsite() != nil && s.a.GetSource() == nil }
 
-// unnoted returns the marks that a secondary has yet to set: the newest moment of its group, and, during a recovery, up
-// to where its states have to stay.
+// unnoted returns the marks that a replica has yet to set: its stays, and for a secondary the newest moment of its group
+// and, during a recovery, up to where its states have to stay.
 func (s *state) unnoted() map[string]string {
-	marks := map[string]string{}
+	marks := s.withStays(map[string]string{}, *s.f.ds)
+	if !s.following() {
+		return marks
+	}
 	if s.moment != "" && s.moment != s.f.ds.Local(naming.MarkMoment) {
 		marks[naming.MarkMoment] = s.moment
 	}

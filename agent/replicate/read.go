@@ -235,6 +235,9 @@ func (w *Worker) readAsides(ctx context.Context, l layout, f *facts) error {
 		if above := path.Dir(d.Name); path.Dir(above) == l.divergents() && strings.HasPrefix(path.Base(above), l.replica+"-") {
 			f.carrier = above
 		}
+		if w.s.isFormerRoot(d) {
+			f.formerRoot = d.Name
+		}
 		if !strings.HasPrefix(path.Base(d.Name), l.replica+"-") || m.Replica != l.replica {
 			continue
 		}

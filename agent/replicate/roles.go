@@ -76,6 +76,7 @@ func serveRules(s *state) []rule {
 		may(s.wantedTarget() != "" && s.wantedTarget() != s.target.started, do(doStartTarget)),
 		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
 		may(s.unadopted(), do(doAdoptSnaps)),
+		may(s.staysMark(*f.ds) != "", do(doNote)),
 		may(s.hasRemovedSnapshot(), do(doRetire)),
 	}
 }
@@ -169,6 +170,7 @@ func stagingRules(s *state) []rule {
 		must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
 		must(s.stagingUnusable(), do(doDropStaging)),
 		must(s.f.arrived != 0, do(doInstallStaging)),
+		must(s.f.formerRoot != "" && s.f.former == nil && !s.pulling, do(doTakeFormerRoot)),
 		may(s.mayPull(), do(doPullStaging)),
 	}
 }

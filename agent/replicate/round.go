@@ -75,6 +75,7 @@ func (w *Worker) round(ctx context.Context) {
 		w.finishResync()
 		w.giveUpRevert()
 		w.awaitSurvey()
+		w.s.uncopiedMembers = w.uncopiedMembers.Load()
 		if w.s.stopped() && w.cfg.Stopped != nil {
 			w.cfg.Stopped(w.s.a)
 		}

@@ -6,6 +6,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/internal/asof"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -69,6 +70,8 @@ type state struct {
 	source sourceChecks
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool
+	// uncopiedMembers is the argument of Worker.SeeUncopied, or nil.
+	uncopiedMembers *asof.Journal
 }
 
 // episode is the part of the state that is reset whenever the replica's role, epoch, operation or

@@ -16,6 +16,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/internal/asof"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -160,7 +161,8 @@ type Worker struct {
 	catalog catalog.Catalog
 	tree    atomic.Pointer[surveyed]
 	// onlyMembersIn is the epoch in which a former owner's tree had no dataset that is left out of the group.
-	onlyMembersIn atomic.Uint64
+	onlyMembersIn   atomic.Uint64
+	uncopiedMembers atomic.Pointer[asof.Journal]
 	// unbound means that the replica's systemd target is known to have stopped.
 	unbound atomic.Bool
 

@@ -59,7 +59,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return []string{"agent", "offsite"}
 	case name == "ReadBackup":
 		return []string{"operator", "offsite"}
-	case name == "SetReplicaOffsite", name == "RecoverReplica", name == "RecoverShares":
+	case name == "SetReplicaOffsite", name == "RecoverReplica", name == "RecoverShares", name == "CheckRecovery":
 		return []string{"operator"}
 	case name == "GetStatus":
 		return append(people, "agent", "control")

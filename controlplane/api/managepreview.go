@@ -32,6 +32,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
 		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(), Keep: extraspec.Keep(share, nil), Backup: raftfsm.IsBackup(share),
+		KeepCopy: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
 	}, req.GetMaxWait())
 	found := out.GetFinding()
 	if host, _ := hostByRef(v, hostPart(out.GetHost())); found != nil && found.GetObstacle() == "" && req.GetOffsite() {

@@ -50,6 +50,9 @@ func (s *replicas) RecoverShares(ctx context.Context, req *tarnv1.RecoverSharesR
 	out := &tarnv1.Recovery{AbsentPools: said.GetAbsentPools()}
 	items, left, err := recovery.Plan(recovery.Input{
 		View: r.v, Request: req, From: r.from, To: r.to, FromPool: r.fromPool, ToPool: r.toPool, Copies: said.GetCopies(), Now: time.Now(), Seen: r.Soft.Host,
+		LeftOut: func(owner *tarnv1.Replica) []*tarnv1.LeftOutDataset {
+			return r.Soft.FreshReport(owner, time.Now()).GetTree().GetLeftOut()
+		},
 		CheckLost: func(s *tarnv1.Share, rep *tarnv1.Replica, vouched bool) error {
 			return r.checkReplicaLost(r.v, s, rep, vouched)
 		},
@@ -191,4 +194,24 @@ func (r *recovering) examine(ctx context.Context, item *recovery.Item) {
 	} else if why := answer.GetManage().GetObstacle(); why != "" {
 		item.Obstacle = fmt.Sprintf("%s: %s; `tarn recover %s --from %s --into DATASET` gives it another place", r.to.GetName(), why, item.Root().GetDataset(), r.from.GetName())
 	}
+}
+
+// CheckRecovery implements tarnv1connect.ReplicaServiceHandler.
+func (s *replicas) CheckRecovery(ctx context.Context, req *tarnv1.CheckRecoveryRequest) (*tarnv1.CheckRecoveryResponse, error) {
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
+	if err != nil {
+		return nil, err
+	}
+	h, _, err := upHost(v, req.GetHost())
+	if err != nil {
+		return nil, err
+	}
+	if h.GetCapabilities()[raftfsm.ArrivalCapability] != "true" {
+		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("the agent of "+h.GetName()+" needs an upgrade"))
+	}
+	answer, err := s.inquire(ctx, v, h.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Arrival{Arrival: req}}, durationpb.New(copiesPatience))
+	if err != nil {
+		return nil, gate.Refused("host", "cannot tell: %s", err)
+	}
+	return &tarnv1.CheckRecoveryResponse{Missing: answer.GetArrival().GetMissing()}, nil
 }

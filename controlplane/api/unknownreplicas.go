@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -104,7 +105,10 @@ func (s *replicas) findAdoptable(v *raftfsm.View, replicaID string) (*tarnv1.Unk
 	if err := checkNotNewer(v, u.GetShareId(), u.GetEpoch()); err != nil {
 		return nil, err
 	}
-	if _, ok := v.Share(u.GetShareId()); !ok {
+	if _, ok := v.Share(u.GetShareId()); !ok && !u.GetPrimary() {
+		return nil, gate.Refused("replica_id", "its share %s does not exist any more, or is another cluster's: `tarn recover %s --from %s` brings the data back",
+			u.GetShareId(), display.ShellWord(u.GetDataset()), hostPart(withHostName(v, u).GetHost()))
+	} else if !ok {
 		return nil, gate.Refused("replica_id", "its share %s does not exist any more: purge the data, or adopt them as a new share: rename dataset %s on its host, remove its tarn: properties, and `tarn share manage` it",
 			u.GetShareId(), u.GetDataset())
 	}

@@ -163,7 +163,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 // fillGroup sets the fields of a group's share and of its members.
 func (f *facts) fillGroup(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	a.GroupId, a.MemberName, a.Tree, a.NoQuota = f.share.GetGroupId(), f.share.GetMemberName(), f.share.GetTree(), true
-	a.Container, a.WantedDataset, a.SetAside = r.GetContainer(), r.GetWantedDataset(), r.GetReplaced()
+	a.Container, a.WantedDataset, a.SetAside, a.Stays = r.GetContainer(), r.GetWantedDataset(), r.GetReplaced(), raftfsm.Stays(f.share)
 	if !raftfsm.IsMember(f.share) {
 		a.GroupReverting = f.view.GroupReverts(f.share)
 		return

@@ -301,11 +301,12 @@ func pollWait(msg any) time.Duration {
 	if held, ok := msg.(interface{ GetMaxWait() *durationpb.Duration }); ok {
 		return held.GetMaxWait().AsDuration()
 	}
+	switch msg.(type) {
+	case *tarnv1.RecoverSharesRequest, *tarnv1.CheckRecoveryRequest:
+		return 5 * time.Minute // a host lists all its snapshots, and another examines the datasets
+	}
 	if past, ok := msg.(interface{ GetAt() *timestamppb.Timestamp }); ok && past.GetAt() != nil {
 		return pastWait
-	}
-	if _, ok := msg.(*tarnv1.RecoverSharesRequest); ok {
-		return 5 * time.Minute // a host lists all its snapshots, and another examines the datasets
 	}
 	return 0
 }

@@ -213,6 +213,7 @@ func shareRows() []row {
 		{clusterAction("share_replica:set_offsite"), tarnv1connect.ReplicaServiceSetReplicaOffsiteProcedure, 0},
 		{clusterAction("share_replica:recover"), tarnv1connect.ReplicaServiceRecoverReplicaProcedure, 0},
 		{clusterAction("share_replica:recover"), tarnv1connect.ReplicaServiceRecoverSharesProcedure, 0},
+		{clusterAction("share_replica:recover"), tarnv1connect.ReplicaServiceCheckRecoveryProcedure, 0},
 		{projectAction("share_replica:resync", byOperator), tarnv1connect.ReplicaServiceResyncReplicaProcedure, 0},
 		{projectAction("share_replica:reset_status", byOperator), tarnv1connect.ReplicaServiceResetReplicaStatusProcedure, 0},
 		{projectAction("share_replica:reset_replica_state", byOperator), tarnv1connect.ReplicaServiceResetReplicaStateProcedure, 0},

@@ -34,6 +34,8 @@ func longFields() map[protoreflect.Name]int {
 		"policy":            1 << 20,
 		"path":              2000,
 		"obstacles":         2000,
+		"obstacle":          2000,
+		"fence_trouble":     2000,
 		"mountpoint":        4096,
 		"dataset":           4096,
 		"message":           4096,

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"tarn/internal/extraspec"
-	tarnv1 "tarn/proto/tarn/v1"
-
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/internal/extraspec"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // Bounds of max_wait, the time that a caller waits for a host's answer.
@@ -68,6 +68,10 @@ func addInquiryRules(r rules) {
 		if c.state(m); m.GetAt() != nil && len(m.GetNames()) != 1 {
 			c.fail("at", "is for one share, which has to be named")
 		}
+	})
+	on(r, func(c *checker, m *tarnv1.CheckRecoveryRequest) {
+		c.name("host", m.GetHost())
+		c.required("dataset", m.GetDataset())
 	})
 	on(r, func(c *checker, m *tarnv1.ListDivergentCopiesRequest) {
 		c.optionalID("share_id", m.GetShareId())

@@ -87,7 +87,7 @@ func (r rules) mendReport(m *tarnv1.ReportRequest) {
 			return c
 		}, text)
 		if limit := cmp.Or(r.long[field.Name()], maxName); len(text) > limit {
-			return strings.ToValidUTF8(text[:limit-len("…")], "") + "…"
+			return strings.ToValidUTF8(text[:limit/2-len("…")]+"…"+text[len(text)-limit/2:], "") // the advice is at the end
 		}
 		return text
 	})

@@ -137,16 +137,17 @@ func (t *tally) checkLeftovers() {
 		if !ok {
 			continue
 		}
+		others := map[string]bool{} // the shares of those copies
 		for _, u := range seen.Unknown {
 			if r, known := t.View.Replica(u.GetReplicaId()); (!known || r.GetHostId() != h.GetId()) && !HasPurgeOrder(t.View, u, h.GetId()) {
 				t.out.Orphans++
 				if _, known := t.View.Share(u.GetShareId()); !known && !u.GetPrimary() {
-					foreign = h.GetName() + "#" + u.GetPool()
+					foreign, others[u.GetShareId()] = h.GetName()+"#"+u.GetPool(), true
 				}
 			}
 		}
 		for _, c := range seen.Orphaned {
-			if r, known := t.View.Replica(c.GetReplicaId()); !known || r.GetHostId() != h.GetId() {
+			if r, known := t.View.Replica(c.GetReplicaId()); (!known || r.GetHostId() != h.GetId()) && !others[cmp.Or(c.GetGroupId(), c.GetShareId())] {
 				t.out.DivergentCopies++
 				t.noteDivergent(c)
 			}

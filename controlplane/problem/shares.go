@@ -202,7 +202,7 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 }
 
 func promiser(r *tarnv1.Replica) string {
-	if raftfsm.MayBeAway(r) {
+	if raftfsm.IsOffsite(r) {
 		return "its off-site RPO is"
 	}
 	return "its RPO is"

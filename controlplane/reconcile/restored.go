@@ -139,7 +139,7 @@ func (r *round) proposeFound(s *shareFacts, found *raftv1.FoundEpochs) {
 func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 	f := s.fencing
 	if raftfsm.Recovering(s.Share) {
-		return "its data, from the off-site replica " + r.describeReplica(s, f.GetRecoveringFrom(), detail)
+		return "its data, from the copy " + r.describeReplica(s, f.GetRecoveringFrom(), detail)
 	}
 	if text := r.describeUndecided(s, detail); text != "" {
 		return text

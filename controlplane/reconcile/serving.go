@@ -63,6 +63,8 @@ func (o Owner) serving(share *tarnv1.Share) *tarnv1.Serving {
 		return down(tarnv1.ServingCause_SERVING_CAUSE_SOFT_DELETED, time.Time{}, "it was deleted softly")
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING:
 		return o.servingInPromotion(f)
+	case raftfsm.Recovering(share):
+		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, o.Heard.Since, "it is being recovered, and waits for "+o.Waits.Text)
 	case raftfsm.Unsettled(share):
 		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, o.Heard.Since, "nobody may write after the restore; it waits for "+o.Waits.Text)
 	}

@@ -2,20 +2,22 @@ package recovery
 
 import (
 	"cmp"
+	"path"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
+	"tarn/internal/asof"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
 // usableCopies returns the copies that can come back, the best first. One without a label gets that of the cluster's record.
 func (r *planner) usableCopies() (usable []*tarnv1.StoredCopy) {
+	var unknown []*tarnv1.StoredCopy
 	for _, c := range r.Copies {
 		s, known := r.View.Share(c.GetShareId())
 		if raftfsm.IsBackup(s) && !r.View.HasSource(s) { // a recovery makes it, and it has the names of its source
@@ -26,57 +28,59 @@ func (r *planner) usableCopies() (usable []*tarnv1.StoredCopy) {
 		}
 		if known && c.GetLabel() == nil {
 			c.Label, c.Name = assignment.Label(r.View, s), s.GetName()
-		} else if c.GetLabel() == nil && c.GetRecorded() != nil {
-			c.Label = backupLabel(c, r.Copies)
-			c.Name = cmp.Or(c.GetLabel().GetName(), c.GetName())
-		} else if c.GetLabel() == nil && !r.From.GetOffsite() && !c.GetDivergent() {
-			c.Label = treeLabel(c, r.Copies)
+		} else if c.GetLabel() == nil && (c.GetRecorded() != nil || !r.From.GetOffsite()) {
+			c.Name = cmp.Or(c.GetRecorded().GetName(), c.GetName())
+			unknown = append(unknown, c)
 		}
 		if gate.IsUUID(c.GetShareId()) && gate.IsUUID(c.GetReplicaId()) && HasPool(r.From, poolOfCopy(c)) && (r.FromPool == "" || poolOfCopy(c) == r.FromPool) {
 			usable = append(usable, c)
 		}
 	}
+	labelUnknown(unknown, r.Copies)
 	slices.SortStableFunc(usable, betterFirst(r.Copies))
 	return usable
 }
 
-// backupLabel returns a label for the copy of a backup that the cluster does not know, from the records of all copies.
-func backupLabel(c *tarnv1.StoredCopy, all []*tarnv1.StoredCopy) *tarnv1.CopyLabel {
-	label := &tarnv1.CopyLabel{Name: cmp.Or(c.GetRecorded().GetName(), c.GetName())}
-	if c.GetGroupId() == c.GetShareId() {
-		label.GroupId, label.Tree = c.GetGroupId(), &tarnv1.Tree{}
-	} else if i := slices.IndexFunc(all, func(root *tarnv1.StoredCopy) bool { return root.GetShareId() == c.GetGroupId() }); i >= 0 {
-		if name, below := strings.CutPrefix(label.GetName(), all[i].GetRecorded().GetName()+"/"); below {
-			label.GroupId, label.MemberName = c.GetGroupId(), name
+// labelUnknown labels the copies of backups and of trees that the cluster does not know, from the marks of all copies.
+func labelUnknown(unknown, all []*tarnv1.StoredCopy) {
+	roots := map[string]*tarnv1.StoredCopy{}
+	for _, c := range all {
+		if !c.GetDivergent() {
+			roots[c.GetShareId()+" "+poolOfCopy(c)] = c
 		}
 	}
-	if !gate.IsLabel(label) {
-		return nil
-	}
-	return label
-}
-
-// treeLabel returns a label for the copy of a tree's root or member that the cluster does not know, from the marks and the
-// names of all copies. It returns nil for other copies, and if the root is a container, whose copy lies elsewhere.
-func treeLabel(c *tarnv1.StoredCopy, all []*tarnv1.StoredCopy) *tarnv1.CopyLabel {
-	for _, other := range all {
-		root, member := other, c
-		if c.GetShareId() == c.GetGroupId() {
-			root, member = c, other
+	for _, c := range unknown {
+		label, root := &tarnv1.CopyLabel{GroupId: c.GetGroupId()}, roots[c.GetGroupId()+" "+poolOfCopy(c)]
+		if c.GetGroupId() == c.GetShareId() {
+			label.Tree = &tarnv1.Tree{}
+		} else if label.MemberName = memberNameOf(c, root); label.MemberName == "" {
+			label.GroupId = ""
 		}
-		name, below := strings.CutPrefix(member.GetDataset(), root.GetDataset()+"/")
-		if !below || member.GetGroupId() != root.GetShareId() || root.GetDivergent() {
+		if !gate.IsLabel(label) || label.GetGroupId() == "" && c.GetRecorded() == nil || c.GetLabel() != nil {
 			continue
 		}
-		label := &tarnv1.CopyLabel{Name: c.GetName(), GroupId: c.GetGroupId(), MemberName: name}
-		if c == root {
-			label.MemberName, label.Tree = "", &tarnv1.Tree{}
+		if c.Label = label; root != nil && root.GetLabel() == nil && path.Base(root.GetDataset()) == root.GetReplicaId() { // a container's copy lies elsewhere
+			root.Name = cmp.Or(strings.TrimSuffix(strings.TrimSuffix(c.GetName(), label.GetMemberName()), "/"), poolOfCopy(c))
+			root.Label = &tarnv1.CopyLabel{GroupId: c.GetGroupId(), Tree: &tarnv1.Tree{Container: true}}
 		}
-		if gate.IsLabel(label) {
-			return label
+		if root != nil && isMemberCopy(c) {
+			c.Name = root.GetName() + "/" + label.GetMemberName()
 		}
 	}
-	return nil
+}
+
+// memberNameOf returns the last name that the dataset of a copy had in its tree, or "". root may be nil.
+func memberNameOf(c, root *tarnv1.StoredCopy) string {
+	if name := asof.JournalOf(c.GetStays()).Last(asof.ID(c.GetShareId())).Name; name != "" {
+		return name[1:]
+	}
+	nameOf := func(c *tarnv1.StoredCopy) string {
+		return cmp.Or(c.GetRecorded().GetName(), c.GetFormerDataset(), c.GetDataset())
+	}
+	if name, below := strings.CutPrefix(nameOf(c), nameOf(root)+"/"); below {
+		return name
+	}
+	return ""
 }
 
 func poolOfCopy(c *tarnv1.StoredCopy) string {
@@ -122,20 +126,6 @@ func wasBelow(c, root *tarnv1.StoredCopy) bool {
 		return nameBelow(c, root) != "" && leftAt(c) != nil
 	}
 	return nameBelow(c, root) != "" && !root.GetDivergent()
-}
-
-// together is the time within which the members of a destroyed branch are put aside.
-const together = 10 * time.Minute
-
-// comesWith reports whether the copy c fits below root in a recovery.
-func comesWith(c, root *tarnv1.StoredCopy) bool {
-	switch {
-	case !wasBelow(c, root) || poolOfCopy(c) != poolOfCopy(root):
-		return false
-	case isFormerMember(root):
-		return isFormerMember(c) && leftAt(c).AsTime().Sub(leftAt(root).AsTime()).Abs() < together
-	}
-	return isMemberCopy(c) && !c.GetDivergent()
 }
 
 // isAhead reports whether a copy has states after the newest moment of its group.

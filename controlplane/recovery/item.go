@@ -22,6 +22,9 @@ type Item struct {
 	*tarnv1.RecoveredShare
 	// copies has that of the share itself first, and then those of its members.
 	copies []*tarnv1.StoredCopy
+	// names has the names that their datasets had at the requested time, and lacking the datasets that are missing.
+	names   map[*tarnv1.StoredCopy]memberName
+	lacking []*tarnv1.LeftCopy
 	// share is its record, or nil if the cluster has none.
 	share *tarnv1.Share
 	// fresh means that it becomes a new share, which has other ids than its copies.
@@ -29,6 +32,9 @@ type Item struct {
 	pool  string
 	plan  *planner
 }
+
+// memberName is the name of a dataset for people, and below the root of its item.
+type memberName struct{ full, below string }
 
 // IsBackup reports whether its copies are those of a backup.
 func (item *Item) IsBackup() bool { return item.copies[0].GetRecorded() != nil }
@@ -61,10 +67,10 @@ func (item *Item) labelOf(c *tarnv1.StoredCopy) *tarnv1.CopyLabel {
 	}
 	switch root := item.Root(); {
 	case c != root:
-		label.MemberName = nameBelow(c, root)
+		label.MemberName = item.names[c].below
 	case label.GetTree() == nil && len(item.copies) > 1: // a branch becomes a group
 		label.MemberName, label.Tree, label.SizeGib = "", &tarnv1.Tree{OwnPaths: true}, 0
-	case isMemberCopy(c) || c.GetDivergent() || item.plan.Request.GetAlone() && label.GetTree() != nil: // it has no quota
+	case isMemberCopy(c) || c.GetDivergent() && len(item.copies) == 1 || item.plan.Request.GetAlone() && label.GetTree() != nil: // it has no quota
 		label.MemberName, label.Tree, label.SizeGib = "", nil, 0
 	}
 	return label
@@ -82,8 +88,8 @@ func (item *Item) summarize(newest bool) {
 		if at := c.GetAtTime().GetTakenAt(); at != nil && (item.Earliest == nil || at.AsTime().Before(item.Earliest.AsTime())) {
 			item.Earliest = at
 		}
-		row := &tarnv1.RecoveredDataset{Name: c.GetName(), State: cmp.Or(c.GetAtTime(), &tarnv1.RecoveryGoal{TakenAt: c.GetNewestAt()}), UsedBytes: c.GetUsedBytes()}
-		if item.Rows = append(item.Rows, row); item.GetDataset() != "" {
+		row := &tarnv1.RecoveredDataset{Name: item.names[c].full, State: cmp.Or(c.GetAtTime(), &tarnv1.RecoveryGoal{TakenAt: c.GetNewestAt()}), UsedBytes: c.GetUsedBytes()}
+		if item.Rows = append(item.Rows, row); item.GetDataset() != "" && !c.GetLabel().GetTree().GetContainer() {
 			row.Dataset = path.Join(item.GetDataset(), item.labelOf(c).GetMemberName())
 		}
 		if item.IsBackup() {

@@ -2,10 +2,11 @@ package recovery
 
 import (
 	"cmp"
+	"path"
 	"slices"
 	"strings"
-	"time"
 
+	"tarn/internal/asof"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -16,8 +17,11 @@ type arrivals map[string]*tarnv1.StoredCopy
 // leftBehind returns the copies that neither come back nor belong to a share that is alive, and the lost shares that
 // have no copy to come back from. With names, those are the ones of the named shares and their members.
 func (r *planner) leftBehind(items []*Item) (left []*tarnv1.LeftCopy) {
-	coming := arrivals{}
+	coming, missing := arrivals{}, map[string]bool{}
 	for _, item := range items {
+		for _, c := range item.lacking {
+			missing[c.GetDataset()] = true
+		}
 		for _, c := range item.copies {
 			coming[c.GetDataset()], coming[c.GetShareId()], coming[c.GetName()] = c, c, c
 		}
@@ -30,12 +34,12 @@ func (r *planner) leftBehind(items []*Item) (left []*tarnv1.LeftCopy) {
 			alive[s.GetId()] = s != nil && coming[s.GetId()] == nil && r.checkAllLost(s, c) != nil
 		}
 		former[c.GetReplicaId()] = former[c.GetReplicaId()] || c.GetLeftAt() != nil
-		if coming[c.GetDataset()] == nil && r.concerns(c, items, coming, alive[s.GetId()]) {
+		if coming[c.GetDataset()] == nil && !missing[c.GetDataset()] && r.concerns(c, items, coming, alive[s.GetId()]) {
 			left = append(left, r.leave(c, items, coming))
 		}
 	}
 	for _, item := range items {
-		left = append(left, r.neverCopied(item)...)
+		left = slices.Concat(left, item.lacking, r.excluded(item))
 	}
 	return append(left, r.withoutCopy(coming, former)...)
 }
@@ -43,7 +47,7 @@ func (r *planner) leftBehind(items []*Item) (left []*tarnv1.LeftCopy) {
 // concerns reports whether a copy that does not come back is worth naming. alive says that its share lives at home.
 func (r *planner) concerns(c *tarnv1.StoredCopy, items []*Item, coming arrivals, alive bool) bool {
 	if len(r.Request.GetNames()) > 0 {
-		own := coming[c.GetShareId()]
+		own := cmp.Or(coming[c.GetShareId()], coming[c.GetName()])
 		return own != nil && !own.GetDivergent() && !r.isCurrent(c, alive) || slices.ContainsFunc(items, func(item *Item) bool { return wasBelow(c, item.Root()) })
 	}
 	return !r.isCurrent(c, alive) && (c.GetRecorded() == nil || !isMemberCopy(c)) // the copy of a backup's group stands for its members
@@ -62,49 +66,24 @@ func (r *planner) leave(c *tarnv1.StoredCopy, items []*Item, coming arrivals) *t
 	switch {
 	case above >= 0 && r.Request.GetAlone():
 		out.Reason = tarnv1.LeftReason_LEFT_REASON_NOT_ASKED
-		return out
 	case r.lacksState(c):
 		out.Reason = tarnv1.LeftReason_LEFT_REASON_NO_STATE
+	case above >= 0 && r.Request.GetAt() != nil && out.GetReason() == tarnv1.LeftReason_LEFT_REASON_FORMER && len(c.GetStays()) > 1 && leftAt(c) == nil:
+		out.Reason = tarnv1.LeftReason_LEFT_REASON_MOVED
 	}
-	out.Missing = above >= 0 && coming[c.GetShareId()] == nil && r.wasThere(c, items[above])
 	return out
 }
 
-// momentOf returns the time at which the tree of an item is asked for. With marked states it is just before the newest mark.
-func (r *planner) momentOf(item *Item) time.Time {
-	switch {
-	case r.Request.GetAt() == nil:
-		return r.Now
-	case r.Request.GetConsistent():
-		return item.GetMoment().AsTime().Add(-time.Nanosecond)
-	}
-	return r.Request.GetAt().AsTime()
-}
-
-// wasThere reports whether the dataset of a copy is known to have been in its tree at the moment of an item.
-func (r *planner) wasThere(c *tarnv1.StoredCopy, item *Item) bool {
-	at, left := r.momentOf(item), leftAt(c)
-	if _, known := r.View.Share(c.GetShareId()); left == nil && (c.GetDivergent() || !known && r.Request.GetAt() == nil) {
-		return false
-	}
-	oldest := cmp.Or(c.GetOldestAt(), c.GetAtTime().GetTakenAt())
-	return oldest != nil && !oldest.AsTime().After(at) && (left == nil || left.AsTime().After(at))
-}
-
-// neverCopied returns the present members below the root of a new share of which the host has no copy at all.
-func (r *planner) neverCopied(item *Item) (left []*tarnv1.LeftCopy) {
-	root, has := item.Root(), map[string]bool{}
-	if !item.fresh || r.Request.GetAlone() || isFormerMember(root) || root.GetDivergent() {
+// excluded returns the datasets below the root of an item that its tree leaves out on purpose, if home still says so.
+func (r *planner) excluded(item *Item) (left []*tarnv1.LeftCopy) {
+	group, _ := r.View.Share(groupOf(item.Root()))
+	owner, known := r.View.Replica(group.GetFencing().GetOwnerReplicaId())
+	if !known || r.LeftOut == nil {
 		return nil
 	}
-	for _, c := range r.copies {
-		has[c.GetShareId()] = true
-	}
-	group, _ := r.View.Share(root.GetLabel().GetGroupId())
-	for _, m := range r.View.MembersOf(group) {
-		below := !isMemberCopy(root) || strings.HasPrefix(m.GetMemberName(), root.GetLabel().GetMemberName()+"/")
-		if below && !has[m.GetId()] && !m.GetCreatedAt().AsTime().After(r.momentOf(item)) {
-			left = append(left, &tarnv1.LeftCopy{Name: m.GetName(), Reason: tarnv1.LeftReason_LEFT_REASON_NO_COPY, Missing: true})
+	for _, d := range r.LeftOut(owner) {
+		if asof.Within(d.GetDataset(), path.Join(raftfsm.TreeRoot(owner), item.Root().GetLabel().GetMemberName())) {
+			left = append(left, &tarnv1.LeftCopy{Name: d.GetDataset(), Reason: tarnv1.LeftReason_LEFT_REASON_EXCLUDED})
 		}
 	}
 	return left

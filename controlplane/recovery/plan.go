@@ -28,6 +28,8 @@ type Input struct {
 	Now    time.Time
 	// Seen returns the last report of a host.
 	Seen func(hostID string) (*observe.HostSeen, bool)
+	// LeftOut returns the datasets that the active replica of a group reports as not copied. It may be nil.
+	LeftOut func(owner *tarnv1.Replica) []*tarnv1.LeftOutDataset
 	// CheckLost refuses unless a replica lacks its dataset or its pool. With vouched, one on a host that is down is lost, too.
 	CheckLost func(s *tarnv1.Share, r *tarnv1.Replica, vouched bool) error
 }
@@ -36,11 +38,13 @@ type planner struct {
 	Input
 	// copies are those of Input that can come back, the best of each share first.
 	copies []*tarnv1.StoredCopy
+	// asked has the name in its tree by which the request means a copy. It lacks those that are meant by their ids.
+	asked map[*tarnv1.StoredCopy]string
 }
 
 // Plan returns the shares and groups that come back, and the copies that stay behind.
 func Plan(in Input) ([]*Item, []*tarnv1.LeftCopy, error) {
-	r := &planner{Input: in}
+	r := &planner{Input: in, asked: map[*tarnv1.StoredCopy]string{}}
 	r.copies = r.usableCopies()
 	if in.Request.GetList() {
 		return nil, r.contents(), nil
@@ -110,6 +114,9 @@ func (r *planner) named(name string) (*tarnv1.StoredCopy, error) {
 	var best []*tarnv1.StoredCopy // one for each share
 	for _, c := range r.copies {
 		fits := slices.Contains([]string{c.GetName(), c.GetShareId(), c.GetDataset(), c.GetRecorded().GetName()}, name)
+		if inTree := r.nameInTree(c, name); inTree != "" {
+			r.asked[c], fits = inTree, true
+		}
 		if fits && name != "" && !slices.ContainsFunc(best, func(b *tarnv1.StoredCopy) bool { return b.GetShareId() == c.GetShareId() }) {
 			best = append(best, c)
 		}
@@ -117,7 +124,7 @@ func (r *planner) named(name string) (*tarnv1.StoredCopy, error) {
 	switch {
 	case len(best) == 0:
 		return nil, &raftfsm.Error{Code: raftfsm.NotFound, Message: fmt.Sprintf("%s has no copy of %q; `tarn recover --from %[1]s` lists its copies", r.From.GetName(), name)}
-	case len(best) == 1 || !r.Request.GetBeside():
+	case len(best) == 1 || !r.Request.GetBeside() || r.timeDecides(best):
 		return best[0], nil
 	}
 	var all []string
@@ -162,12 +169,9 @@ func (r *planner) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*Item,
 	if item.fresh && c.GetGuid() == 0 {
 		item.Obstacle = "the agent of " + r.From.GetName() + " needs an upgrade"
 	}
-	if r.lacksState(c) {
+	if !r.account(item, named) {
 		return nil, gate.Invalid("at", "%s has no such state of %q at or before %s; `tarn history SHARE` lists the states, or `tarn offsite list SHARE` on an off-site host",
 			r.From.GetName(), c.GetName(), stamp(r.Request.GetAt()))
-	}
-	if (c.GetLabel().GetTree() != nil || item.fresh && (isMemberCopy(c) || isFormerMember(c))) && !r.Request.GetAlone() {
-		r.addMembers(item, named)
 	}
 	r.place(item, owner)
 	item.summarize(r.eachGoesOn(item))
@@ -208,23 +212,4 @@ func (r *planner) checkAllLost(s *tarnv1.Share, c *tarnv1.StoredCopy) error {
 		}
 	}
 	return nil
-}
-
-// addMembers adds the best copy of each member below the item's root, parents first.
-func (r *planner) addMembers(item *Item, named []*tarnv1.StoredCopy) {
-	root, taken := item.copies[0], map[string]bool{item.copies[0].GetShareId(): true}
-	for _, c := range r.copies {
-		name, member := nameBelow(c, root), comesWith(c, root)
-		s, known := r.View.Share(c.GetShareId())
-		wanted := !r.isFormer(c) || root.GetFormer() || slices.Contains(named, c)
-		if item.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN { // its members are settled
-			wanted = known && s.GetGroupId() == root.GetShareId()
-		}
-		if member && wanted && !r.lacksState(c) && !taken[name] && !taken[c.GetShareId()] {
-			item.copies, taken[name], taken[c.GetShareId()] = append(item.copies, c), true, true
-		}
-	}
-	slices.SortStableFunc(item.copies, func(a, b *tarnv1.StoredCopy) int {
-		return strings.Compare(nameBelow(a, root), nameBelow(b, root))
-	})
 }

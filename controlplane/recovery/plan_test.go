@@ -169,7 +169,7 @@ func TestPlans(t *testing.T) {
 		"by the copy's name":   {ask("tank/data/home2", 0), "NEW tank/b@1 |"},
 		"a leaf":               {ask("data/home/ann", 6), "NEW tank/b@5 |"},
 		"a destroyed leaf":     {ask("data/home/bob", 0), "NEW tank/b@3 |"},
-		"before a destruction": {ask("data/home", 5), "NEW tank/b@4 tank/b/ann@5 | data/home/new:NO_STATE !data/home/bob:DIVERGENT"},
+		"before a destruction": {ask("data/home", 5), "NEW tank/b@4 tank/b/ann@5 tank/b/bob@3 | data/home/new:NO_STATE"},
 		"after a destruction":  {ask("data/home", 7), "NEW tank/b@4 tank/b/ann@7 | data/home/new:NO_STATE data/home/bob:DIVERGENT"},
 		"before any state":     {ask("data/home", 1), "has no such state"},
 		"an unknown name":      {ask("home", 0), "has no copy of"},
@@ -201,10 +201,48 @@ func TestDestroyedBranchOfAForgottenGroup(t *testing.T) {
 func TestTreeOfAnotherCluster(t *testing.T) {
 	s := newSite(t)
 	s.disk, s.edit = tree, func(c *tarnv1.StoredCopy) { c.Recorded = nil }
-	if got := s.account(ask("data/home", 5)); got != "NEW tank/b@4 tank/b/ann@5 | data/home/new:NO_STATE !data/home/bob:DIVERGENT" {
+	if got := s.account(ask("data/home", 5)); got != "NEW tank/b@4 tank/b/ann@5 tank/b/bob@3 | data/home/new:NO_STATE" {
 		t.Error(got)
 	}
 	if got := s.account(ask("data", 0)); strings.Count(got, "@") != 5 {
+		t.Error(got)
+	}
+}
+
+func TestNamesOfThatTime(t *testing.T) {
+	stay := func(dataset, name string, from int) *tarnv1.MemberStay {
+		return &tarnv1.MemberStay{Member: idOf(dataset), Name: name, FromSeconds: hour(from).GetSeconds()}
+	}
+	s, stays := newSite(t), map[string][]*tarnv1.MemberStay{
+		"data":          {stay("never copied", "home/big", 8)},
+		"data/home2":    {stay("data/home2", "home/two", 1), stay("data/home2", "home2", 6)},
+		"data/home/ann": {stay("data/home/ann", "ann", 2), stay("data/home/ann", "home/ann", 6)},
+		"data/home/new": {stay("data/home/new", "home/new", 4)},
+	}
+	s.disk, s.edit = tree, func(c *tarnv1.StoredCopy) { c.Stays = stays[c.GetName()] }
+	for req, want := range map[*tarnv1.RecoverSharesRequest]string{
+		ask("data/home", 5):     "NEW tank/b@4 tank/b/bob@3 tank/b/two@1 | data/home/ann:MOVED !data/home/new:NO_STATE",
+		ask("data/home", 0):     "NEW tank/b@8 tank/b/ann@7 tank/b/new@8 | data/home/bob:DIVERGENT !data/home/big:NO_COPY",
+		ask("data/ann", 5):      "NEW tank/b@5 |",
+		ask("data/home/ann", 5): "NEW tank/b@5 |",
+	} {
+		for _, s.labelled = range []bool{false, true} {
+			if got := s.account(req); got != want {
+				t.Errorf("%v, labelled %t:\n got %s\nwant %s", req, s.labelled, got, want)
+			}
+		}
+	}
+}
+
+func TestContainerOfAnotherCluster(t *testing.T) {
+	s := newSite(t)
+	s.disk, s.edit = tree[:3], func(c *tarnv1.StoredCopy) {
+		_, name, _ := strings.Cut(c.GetName(), "/")
+		if c.Recorded, c.Stays = nil, []*tarnv1.MemberStay{{Member: c.GetShareId(), Name: name}}; name == "" {
+			c.Dataset, c.Name, c.GroupId = "tank/tarn/"+c.GetReplicaId(), c.GetShareId(), ""
+		}
+	}
+	if got := s.account(ask("data", 0)); got != "NEW @9 tank/b/home@8 tank/b/home/ann@7 |" {
 		t.Error(got)
 	}
 }

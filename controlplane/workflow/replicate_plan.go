@@ -46,6 +46,9 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	counted := r.policy(t.GetExtraSpecs())
 	r.specs = r.historySpecs(t.GetExtraSpecs())
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait(), KeepCopy: r.req.GetKeepCopy()}
+	if r.to.GetOffsite() {
+		ask.KeepCopy = cmp.Or(ask.KeepCopy, extraspec.OffsiteKeep)
+	}
 	if ask.Offsite = r.req.GetBackup() && r.to.GetOffsite(); r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())
 	}
@@ -113,7 +116,13 @@ func (r *replication) findInto(ctx context.Context, ask *tarnv1.ManageSharePrevi
 	}
 }
 
-const otherPlace = "--into DATASET names a new copy; with --own-paths the copy is mounted at its own mountpoint, also after a promotion"
+// otherPlace returns the advice for a copy whose place is taken.
+func (r *replication) otherPlace() string {
+	if r.req.GetBackup() {
+		return "--into DATASET names a new copy, which must not lie in another"
+	}
+	return "--into DATASET names a new copy; with --own-paths the copy is mounted at its own mountpoint, also after a promotion"
+}
 
 func keepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()["in_place"] == "true" }
 
@@ -139,9 +148,9 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 		return r.placeCopy(ctx, ask, plan)
 	}
 	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" && plan.GetPreview().GetFinding().GetTree().GetFitsBackup() {
-		return refused("%s: %s", r.to.GetName(), obstacle).next("some datasets of the tree fit only into a backup, which is never promoted: --backup makes that. Or: %s", otherPlace)
+		return refused("%s: %s", r.to.GetName(), obstacle).next("some datasets of the tree fit only into a backup, which is never promoted: --backup makes that. Or: %s", r.otherPlace())
 	} else if obstacle != "" {
-		return refused("%s: %s", r.to.GetName(), obstacle).next("%s", otherPlace)
+		return refused("%s: %s", r.to.GetName(), obstacle).next("%s", r.otherPlace())
 	}
 	if p.GetCopy().GetContainer() { // the members' copies may exist
 		plan.Preview.Copy = &tarnv1.ManageFinding{ModifiedCount: p.GetCopy().GetModifiedCount()}
@@ -170,11 +179,16 @@ func (r *replication) preview(ctx context.Context, ask *tarnv1.ManageSharePrevie
 	if !r.inPlace && (p.GetCopy().GetDataset() != named || p.GetCopy().GetObstacle() != "") {
 		p, err = r.previewEach(ctx, ask, named)
 	}
-	common := slices.ContainsFunc(p.GetCopy().GetGuids(), func(g uint64) bool { return slices.Contains(p.GetFinding().GetGuids(), g) })
+	// A recovered pool has a new root, so only its members are related to its old copy.
+	common := overlap(p.GetCopy().GetGuids(), p.GetFinding().GetGuids()) || r.tree != nil && overlap(p.GetCopy().GetMemberGuids(), p.GetFinding().GetMemberGuids())
 	if err == nil && p.GetCopy() != nil && p.GetCopy().GetObstacle() == "" && !common {
 		p.Copy.Obstacle = named + " has no snapshot in common with " + r.req.GetDataset()
 	}
 	return p, err
+}
+
+func overlap(a, b []uint64) bool {
+	return slices.ContainsFunc(a, func(guid uint64) bool { return slices.Contains(b, guid) })
 }
 
 // previewEach examines the dataset and its named copy one after the other, as older nodes need it.
@@ -206,7 +220,7 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 	case found.GetObstacle() != "":
 		return refused("%s: %s", r.from.GetName(), found.GetObstacle()).err
 	case p.GetCopy().GetObstacle() != "" && found.GetInPlace():
-		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew; %s", otherPlace)
+		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew; %s", r.otherPlace())
 	case p.GetCopy().GetObstacle() != "":
 		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew")
 	case len(r.req.GetAllow()) == 0 && slices.Contains(found.GetSwitchedOff(), "sharenfs"):

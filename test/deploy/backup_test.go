@@ -67,16 +67,22 @@ func diskAlone(s *site) {
 	s3.types("tarn setup --pool tank --pool usb")
 	s.says(s3.types("tarn recover --from usb"), "usb/tank")
 	s3.until("tarn status | grep 'tarn recover --from s3#usb'")
+	s3.refuses("tarn allow-dataset -r usb/tank /usb/tank; tarn replicate -r tank --backup --to s3#usb", "no snapshot in common")
 	s3.refuses("tarn recover tank/app --from usb --into tank/marked --consistent", "no such state")
 	s.says(s3.types("tarn recover tank --from usb --into tank", "--into tank", "--into tank 2>&1 >/root/steps"), "tank/former-root")
 	s3.sh(`sh -e /root/steps; zfs mount -a; grep last /tank/home/ann/file; grep marked /tank/db/file; grep app/db /tank/app/db/file
 		zfs set mountpoint=/mnt/top tank/former-root; zfs set canmount=on tank/former-root
-		zfs mount -a; grep top /mnt/top/file; zfs get -H -p -r -o name,value guid usb/tank/home/ann >/root/before`)
-	s3.types("tarn allow-dataset -r usb/tank/home /usb/tank/home")
-	s3.types("tarn replicate -r tank/home --backup --to s1#usb --into usb/tank/home", "s1", "s3")
-	s3.sh(`echo next >/tank/home/ann/file; sync; tarn replica resync 'home/s3#usb' --wait
-		zfs get -H -p -r -o name,value guid usb/tank/home/ann | grep -xFf /root/before | diff - /root/before
-		tarn file restore /usb/tank/home/ann/file --to /var/tmp/file; grep next /var/tmp/file`)
+		zfs mount -a; grep top /mnt/top/file; zfs get -H -p -r -o value guid usb/tank | sort >/root/before`)
+	s3.types("tarn allow-dataset -r usb/tank /usb/tank")
+	s3.types("tarn replicate -r tank --backup --to s1#usb", "s1#usb", "s3#usb --timeout 4m")
+	// A dataset that was sent again would have a new GUID.
+	s3.sh(`echo next | tee /tank/home/ann/file /mnt/top/file; sync; tarn replica resync 'tank/s3#usb' --wait
+		zfs get -H -p -r -o value guid usb/tank | sort | grep -xFf /root/before | diff - /root/before
+		for d in home/ann former-root; do tarn file restore /usb/tank/$d/file --to /var/tmp/file --overwrite; grep next /var/tmp/file; done`)
+	s3.until("tarn check")
+	s3.refuses("tarn recover tank --from usb --into tank --dry-run", "is not empty")
+	s3.sh(`truncate -s 4G /var/new; zpool create new /var/new; tarn setup --pool new; tarn recover tank --from usb --into new
+		zfs list new/home/ann new/former-root new/former-root-2`)
 }
 
 // nightly installs the manual's units for a disk, and runs them once.

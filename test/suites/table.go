@@ -16,7 +16,7 @@ const (
 	// These packages have property tests, or generators of their own.
 	seeded = sequential + " ./agent/export ./agent/lease ./agent/offsite ./agent/replicate ./agent/retention ./agent/stream " +
 		"./cmd/tarn/demo ./controlplane/api ./controlplane/assignment ./controlplane/consensus ./controlplane/gossip " +
-		"./controlplane/observe ./controlplane/policy ./controlplane/schedule ./zfs ./zfs/dirzfs/..."
+		"./controlplane/observe ./controlplane/policy ./controlplane/recovery ./controlplane/schedule ./internal/asof ./zfs ./zfs/dirzfs/..."
 )
 
 // gate decides whether a change lands. With warm caches it may take 20 minutes at most.
@@ -52,9 +52,9 @@ var suites = []suite{
 		step{name: "manila", packages: "./test/e2e", run: e2eOfClients, env: e2e, flags: asNobody},
 		step{name: "browser", packages: "./test/browser", env: e2e}),
 	onHost("install",
-		step{name: "package", packages: "./test/deploy", skip: "TestInstall|TestRecovery"},
+		step{name: "package", packages: "./test/deploy", skip: "TestInstall|TestRecovery|TestRestores"},
 		step{name: "manual", packages: "./test/deploy", run: "TestInstall", env: e2e, flags: "-parallel 6"}),
-	{name: "recovery", installs: []string{"test"}, fresh: true, steps: []step{{packages: "./test/deploy", run: "TestRecovery", env: e2e}}},
+	{name: "recovery", installs: []string{"test"}, fresh: true, steps: []step{{packages: "./test/deploy", run: "TestRecovery|TestRestores", env: e2e, flags: "-timeout 40m"}}},
 	{name: "addresses", installs: []string{"test", "chaos"}, steps: []step{{packages: "./test/addresses", env: e2e, flags: "-parallel 4"}}},
 	chaos("chaos", step{skip: "TestWritable|TestChaosOfATree|TestChaosOfABackup", args: "-chaos 5m -api 60s"}),
 	chaos("chaos-tree", step{run: "TestChaosOfATree", args: "-chaos 3m"}),
@@ -66,6 +66,7 @@ var suites = []suite{
 	servers("tree", "TestTree"),
 	servers("pools", "TestPools"),
 	servers("backup", "TestBackup"),
+	servers("disk", "TestDiskAlone"),
 	{name: "random", fresh: true, steps: []step{
 		{name: "properties", packages: seeded, short: true, env: "RAPID_CHECKS=500", flags: "-p 3 -parallel 4"},
 		{name: "fuzz", command: "make fuzz FUZZTIME=5s"},

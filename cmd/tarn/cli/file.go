@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"text/tabwriter"
@@ -172,8 +174,12 @@ func (c *fileRestore) Run(ctx context.Context, a *app) error {
 			return err
 		}
 		when := cmp.Or(c.At.name, stateText(m.Name, cmp.Or(done.AsOf, m.Time)))
-		if m.State != nil && !done.Members && m.State.Time.Equal(done.AsOf) {
-			when = stateText(m.State.Name, m.State.Time)
+		for _, dir := range slices.Sorted(maps.Keys(done.States)) {
+			if s := done.States[dir]; len(done.States) == 1 {
+				when = stateText(s.Name, s.Time)
+			} else if !a.Quiet {
+				fmt.Fprintf(a.stderr, "  %s  %s\n", stateText(s.Name, s.Time), fileWord(dir))
+			}
 		}
 		if !t.Live() && done.Files > 0 {
 			defer fmt.Fprintln(a.stderr, "this is a copy's host; `rsync -aHAXS` takes the files to the active one with their attributes")
@@ -217,6 +223,9 @@ func (c *fileRestore) report(a *app, t *past.Tree, done past.Result, when string
 	}
 	if done.Dir && done.Files == 1 && done.Bytes == 0 {
 		fmt.Fprintln(a.stderr, "the directory was empty. If it was a dataset of its own, `tarn recover` brings that back from a copy")
+	}
+	if len(done.Excluded) > 0 {
+		fmt.Fprintf(a.stderr, "excluded from the tree, and so without states: %s\n", command.SomeOf(done.Excluded))
 	}
 	if len(done.Stripped) > 0 {
 		fmt.Fprintf(a.stderr, "you may not set the owner, ACL or attributes of %s\n", command.SomeOf(done.Stripped))

@@ -203,7 +203,9 @@ func (row listedShare) cells() []string {
 	if row.share.GetTree() != nil {
 		cells[1] = strings.TrimSpace(fmt.Sprintf("%s and %d below", row.Dataset, row.Members))
 	}
-	if row.Backup {
+	if row.share.GetFencing().GetRecoveringFrom() != "" {
+		cells[2] += " (being recovered)"
+	} else if row.Backup {
 		cells[2] += map[bool]string{true: " (backup)", false: " (backup: " + strings.TrimPrefix(display.ServedWord(row.share.GetServing()), "no: ") + ")"}[row.Served]
 	} else if !row.Served {
 		cells[2] += " (served: " + display.ServedWord(row.share.GetServing()) + ")"

@@ -11,6 +11,7 @@ import (
 
 	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
+	"tarn/internal/asof"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -29,14 +30,15 @@ type offsiteMount struct {
 	Share string `arg:"" help:"Name or id of the share, or of a group."`
 	Dir   string `arg:"" type:"path" help:"Empty or new directory."`
 	At    moment `help:"Mount the newest state at or before this time: ${times}." placeholder:"TIME"`
+	consistentFlag
 }
 
 func (c *offsiteMount) Run(ctx context.Context, a *local.App) error {
-	var at time.Time
-	if c.At.Timestamp != nil {
-		at = c.At.AsTime()
+	q := asof.Query{Consistent: c.Consistent}
+	if c.At.Timestamp != nil || c.Consistent && c.At.name == "" {
+		q.At = c.At.orNow()
 	}
-	return local.MountOffsite(ctx, a, c.Share, c.Dir, at, c.At.name)
+	return local.MountOffsite(ctx, a, c.Share, c.Dir, q, c.At.name)
 }
 
 // offsiteFlags are the settings of a replica that may be away.

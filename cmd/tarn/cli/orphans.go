@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect"
+
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -57,6 +59,9 @@ func (c *orphansPurge) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	if u != nil {
+		if _, err := api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: u.GetShareId()}); connect.CodeOf(err) == connect.CodeNotFound && !u.GetPrimary() {
+			fmt.Fprintf(a.stderr, "the cluster does not know its share, so this may be the only copy: `tarn recover %s --from %s` brings it back\n", shellWord(u.GetDataset()), placeOf(u.GetHost(), ""))
+		}
 		err = a.Confirm(ctx, c.Yes, "This destroys %s on %s for good: %s of share %s.", u.GetDataset(), u.GetHost(), bytesText(u.GetUsedBytes()), u.GetShareId())
 		if err != nil {
 			return err

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent"
+	"tarn/agent/naming"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
@@ -54,7 +55,7 @@ func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	}
 	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true, Alone: c.Alone}
 	if req.GetInto() != "" && !strings.Contains(req.GetInto(), "/") {
-		c.pool, req.Into = req.GetInto(), req.GetInto()+"/"+formerRoot
+		c.pool, req.Into = req.GetInto(), req.GetInto()+"/"+naming.FormerRoot
 	}
 	if c.At.name != "" {
 		id, err := a.shareID(ctx, c.Name)
@@ -136,12 +137,16 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 		return usage("this machine is no storage host").next("name one with --to")
 	}
 	plan, err := a.planRecovery(ctx, req)
+	if s := plan.GetShares(); err == nil && c.pool != "" && len(s) == 1 && formerRootFor(c.pool, s[0]) != req.GetInto() {
+		req.Into = formerRootFor(c.pool, s[0])
+		plan, err = a.planRecovery(ctx, req)
+	}
 	if err != nil {
 		return err
 	}
 	host, _, _ := strings.Cut(req.GetToHost(), "#")
 	here := host == own.Name && os.Geteuid() == 0
-	if err := c.checkPool(plan, here && !c.DryRun); err != nil {
+	if err := c.checkPool(plan, here); err != nil {
 		return err
 	}
 	printRecovery(a.stderr, req, plan)
@@ -161,8 +166,8 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	if printLeft(a.stderr, req, plan); len(heirs) > 0 {
 		err = replicaView.printList(a, a.stdout, heirs)
 	}
-	if here && err == nil {
-		err = checkArrived(plan)
+	if err == nil {
+		err = a.checkArrived(ctx, host, plan)
 	}
 	if err == nil {
 		err = c.finishBackups(a, host, plan, here)
@@ -281,7 +286,10 @@ func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recov
 	host, _, _ := strings.Cut(req.GetFromHost(), "#")
 	for _, c := range plan.GetLeft() {
 		if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY && c.GetMissing() {
-			fmt.Fprintf(w, "not recovered: %s has no copy of %q. `tarn replica list %s` shows its replicas\n", host, c.GetName(), shellWord(c.GetName()))
+			fmt.Fprintf(w, "not recovered: %s has no copy of %q. Another host or disk may have one: tarn recover %s --from HOST\n", req.GetFromHost(), c.GetName(), shellWord(c.GetName()))
+			continue
+		} else if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_EXCLUDED {
+			fmt.Fprintf(w, "not in the copy: %q is excluded, or belongs to another share\n", c.GetName())
 			continue
 		} else if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY {
 			fmt.Fprintf(w, "not recovered: %q is lost, and %s has no complete copy that fits\n", c.GetName(), host)
@@ -291,7 +299,7 @@ func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recov
 			tarnv1.LeftReason_LEFT_REASON_DIVERGENT: "a divergent copy", tarnv1.LeftReason_LEFT_REASON_FORMER: "a former share or member",
 			tarnv1.LeftReason_LEFT_REASON_OLDER: "an older copy", tarnv1.LeftReason_LEFT_REASON_UNLABELLED: "a copy without a description",
 			tarnv1.LeftReason_LEFT_REASON_BACKUP: "a backup", tarnv1.LeftReason_LEFT_REASON_NO_STATE: "a dataset without such a state, but",
-			tarnv1.LeftReason_LEFT_REASON_NOT_ASKED: "a dataset below it",
+			tarnv1.LeftReason_LEFT_REASON_NOT_ASKED: "a dataset below it", tarnv1.LeftReason_LEFT_REASON_MOVED: "a dataset that was moved there later,",
 		}[c.GetReason()]
 		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, localText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
 	}

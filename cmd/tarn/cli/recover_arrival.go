@@ -3,20 +3,20 @@ package cli
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"io"
-	"strconv"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
+	"connectrpc.com/connect"
+
+	"tarn/agent/naming"
 	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
-
-// formerRoot is the dataset of a pool in which a backup of a whole pool arrives. ZFS cannot receive into the root of a pool
-// that has datasets, so the members are renamed afterwards, and the files of the root itself stay here.
-const formerRoot = "former-root"
 
 func firstRow(s *tarnv1.RecoveredShare) *tarnv1.RecoveredDataset {
 	return cmp.Or(append(s.GetRows(), nil)...)
@@ -46,36 +46,52 @@ func runZFS(args ...string) (string, error) {
 	return string(said), nil
 }
 
-// checkArrived compares the datasets of this machine with the rows of the recoveries that this command has begun.
-func checkArrived(plan *tarnv1.Recovery) error {
+// checkArrived has the receiving host compare its datasets with the rows of a plan.
+func (a *app) checkArrived(ctx context.Context, host string, plan *tarnv1.Recovery) error {
+	const atOnce = 200
 	for _, s := range plan.GetShares() {
-		if s.GetObstacle() != "" || s.GetDataset() == "" || len(s.GetRecorded()) == 0 {
-			continue // a share is served only when all its members have arrived
-		}
-		listing, _ := runZFS("get", "-H", "-p", "-r", "-o", "name,value", "guid", s.GetDataset()) // without it, all are missing
-		if missing := missingRows(s.GetRows(), listing); len(missing) > 0 {
-			return fail(exitFailure, "the recovery of %q has ended without %s", s.GetName(), command.SomeOf(missing)).
-				next("its share may have been deleted; `zfs destroy -r %s`, and repeat the command", shellWord(s.GetDataset()))
+		for some := range slices.Chunk(expectedStates(s), atOnce) {
+			answer, err := a.api.Replicas.CheckRecovery(ctx, &tarnv1.CheckRecoveryRequest{Host: host, Dataset: s.GetDataset(), Expected: some})
+			switch {
+			case connect.CodeOf(err) == connect.CodeUnimplemented:
+				fmt.Fprintf(a.stderr, "the result was not compared with the plan, since %s\n", errOlderCluster)
+				return nil
+			case err != nil:
+				return fail(exitUnavailable, "the result could not be compared with the plan: %w", err).next("`zfs list -r -t all %s` on %s shows it", shellWord(s.GetDataset()), host)
+			case len(answer.GetMissing()) > 0:
+				return fail(exitFailure, "the recovery of %q has ended without %s", s.GetName(), command.SomeOf(answer.GetMissing())).
+					next("its share may have been deleted; repeat the command with another --into")
+			}
 		}
 	}
 	return nil
 }
 
-// missingRows returns the datasets that lack their state in a listing of names and GUIDs. Without a GUID any state will do.
-func missingRows(rows []*tarnv1.RecoveredDataset, listing string) (missing []string) {
-	has := map[string]bool{}
-	for line := range strings.Lines(listing) {
-		name, guid, _ := strings.Cut(strings.TrimSpace(line), "\t")
-		if dataset, _, isSnapshot := strings.Cut(name, "@"); isSnapshot {
-			has[dataset+" 0"], has[dataset+" "+guid] = true, true
+// expectedStates returns the states that the datasets of a recovered share must have.
+func expectedStates(s *tarnv1.RecoveredShare) (all []*tarnv1.ExpectedState) {
+	if s.GetObstacle() != "" || s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN && len(s.GetRecorded()) == 0 {
+		return nil // it may have been in use for long
+	}
+	for _, row := range s.GetRows() {
+		want := &tarnv1.ExpectedState{Dataset: row.GetDataset(), State: row.GetState()}
+		if s.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_NEW { // the copy may have later snapshots than the share
+			want.State = &tarnv1.RecoveryGoal{Guid: row.GetState().GetGuid()}
+		}
+		if row.GetDataset() != "" {
+			all = append(all, want)
 		}
 	}
-	for _, row := range rows {
-		if !has[row.GetDataset()+" "+strconv.FormatUint(row.GetState().GetGuid(), 10)] {
-			missing = append(missing, row.GetDataset())
-		}
+	return all
+}
+
+// formerRootFor returns the dataset of a pool in which its backup arrives. The members are renamed afterwards, so it has
+// a name that none of them has.
+func formerRootFor(pool string, s *tarnv1.RecoveredShare) string {
+	name := naming.FormerRoot
+	for n := 2; s.GetRecorded()[s.GetDataset()+"/"+name] != nil; n++ {
+		name = fmt.Sprint(naming.FormerRoot, "-", n)
 	}
-	return missing
+	return pool + "/" + name
 }
 
 // checkPool refuses a recovery into a pool unless that is of a pool's backup. With look it also refuses a pool of this
@@ -90,8 +106,11 @@ func (c *recoverFlags) checkPool(plan *tarnv1.Recovery, look bool) error {
 		}
 	}
 	listing, _ := runZFS("list", "-H", "-r", "-o", "name", c.pool) // the plan has checked the pool
+	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() != "" }) {
+		return nil // it is refused for that, and a dry run still prints the steps after an arrival
+	}
 	for name := range strings.Lines(listing) {
-		if top := topBelow(c.pool, strings.TrimSpace(name)); look && top != "" && top != formerRoot && top != "tarn" {
+		if top := topBelow(c.pool, strings.TrimSpace(name)); look && top != "" && !strings.HasPrefix(top, naming.FormerRoot) && top != "tarn" {
 			return fail(exitRefused, "pool %s is not empty: it has %[1]s/%s", c.pool, top).next("name an empty pool, or a dataset, as in --into %s/restored", c.pool)
 		}
 	}
@@ -104,13 +123,13 @@ func topBelow(root, dataset string) string {
 	return top
 }
 
-// asPool returns the zfs commands that move the members from formerRoot up to a pool, and the arrival after them, in which the
+// asPool returns the zfs commands that move the members from their root up to a pool, and the arrival after them, in which the
 // pool has the properties of the former root. Without a pool it changes nothing.
 func (all arrival) asPool(pool string) (renames [][]string, moved arrival) {
 	if pool == "" {
 		return nil, all
 	}
-	root := pool + "/" + formerRoot
+	root := all.names()[0]
 	moved, renamed := arrival{}, map[string]bool{}
 	for _, name := range all.names() {
 		moved[pool+strings.TrimPrefix(name, root)] = all[name]

@@ -218,7 +218,10 @@ func (a *app) awaitInSync(ctx context.Context, flags waitFlags, id string) (repl
 		if hours := replica.GetOffsite().GetHours(); hours != "" {
 			p.text += ", receives only " + hours
 		}
-		return syncProgress(p, replica), nil
+		if p = syncProgress(p, replica); !p.done && display.ReplicaError(replica) != "" {
+			p.text += ": " + command.Printable(display.ReplicaError(replica))
+		}
+		return p, nil
 	})
 	return replica, err
 }

@@ -134,6 +134,10 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	req := answer.GetRequest()
 	if answer.GetPlan() == nil {
 		fmt.Fprintf(a.stderr, "%s on %s has become share %s already, and gets its copy on %s\n", c.Dataset, req.GetFromHost(), command.Printable(cmp.Or(answer.GetShare().GetName(), answer.GetShare().GetId())), c.To)
+		a.printUncopied(ctx, a.stderr, answer.GetShare(), c.To)
+		if c.NoHistory || c.KeepCopy != "" || c.offsite {
+			fmt.Fprintln(a.stderr, "not copied: the states that --no-history or the copy's own policy leave out; `tarn history` shows the replicas of each state")
+		}
 		return answer, c.confirmPolicy(ctx, a, answer.GetShare(), req.GetKeep())
 	}
 	if c.Backup {
@@ -271,6 +275,11 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	fmt.Fprintf(w, "  it keeps %s\n", policyText(policy))
 	printHistoryCosts(w, "its", plan.GetPreview().GetFinding())
 	printHistoryCosts(w, "the copy's", plan.GetPreview().GetCopy())
+	if n := int(plan.GetPreview().GetFinding().GetUnsentSnapshots()); c.NoHistory {
+		fmt.Fprintln(w, "  not copied: the snapshots that exist now; without --no-history they are")
+	} else if n > 0 {
+		fmt.Fprintf(w, "  not copied: %s, which the copy's policy does not keep; `--keep-copy %s` copies and keeps every snapshot\n", command.Plural(n, "existing snapshot"), extraspec.KeepAll)
+	}
 	if c.offsite {
 		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeep)))
 		fmt.Fprintln(w, "  that copy may be a day behind, and is never mounted or promoted; `tarn replica set --help` has its settings")
@@ -285,6 +294,7 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	case req.GetCopy() != workflow.NoCopy:
 		host, _, _ := strings.Cut(to, "#")
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", req.GetCopy(), host)
+		fmt.Fprintln(w, "  it gets no snapshots that are older than its newest; a new copy, with another --into, would")
 	case plan.GetPreview().GetFinding().GetSnapshots() == 0:
 		fmt.Fprintf(w, "  all its files are sent to %s\n", to)
 	case c.NoHistory || strings.EqualFold(copied, extraspec.KeepNone):

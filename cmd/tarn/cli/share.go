@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -257,9 +259,21 @@ func (c *shareShow) Run(ctx context.Context, a *app, api *client.Client) error {
 		shown, err = api.Shares.GetShare(ctx, req)
 		return shown, err
 	})
-	if err == nil && shown.GetTree() != nil && a.Output == "table" && !a.Quiet {
-		owner, _ := api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: shown.GetFencing().GetOwnerReplicaId()}) // the share is shown all the same
-		printLeftOut(a.stdout, "", owner.GetObserved().GetLeftOut(), "HOST")
+	if err == nil && a.Output == "table" && !a.Quiet {
+		a.printUncopied(ctx, a.stdout, shown, "HOST")
 	}
 	return err
+}
+
+// printUncopied names the datasets that the copies of a share do not get, and the copies that lack its older history.
+func (a *app) printUncopied(ctx context.Context, w io.Writer, s *tarnv1.Share, to string) {
+	owner, _ := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: s.GetFencing().GetOwnerReplicaId()}) // the share is shown all the same
+	printLeftOut(w, "", owner.GetObserved().GetLeftOut(), to)
+	oldest := owner.GetObserved().GetHistory().GetSince()
+	for _, h := range s.GetHistories() {
+		if since := h.GetExtent().GetSince(); oldest != nil && since.AsTime().Sub(oldest.AsTime()) > time.Hour { // hosts prune at different times
+			fmt.Fprintf(w, "not copied to %s: the states from %s until %s; `tarn replica create %s --keep POLICY` makes a copy with a longer history\n",
+				placeOf(h.GetHost(), h.GetAvailabilityZone()), localText(oldest), localText(since), s.GetId())
+		}
+	}
 }

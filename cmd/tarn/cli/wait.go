@@ -44,7 +44,7 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 	defer cancel()
 	meter := newMeter(a, what)
 	defer meter.end()
-	for {
+	for obstacles := (obstacles{looked: time.Now()}); ; {
 		begun := time.Now()
 		p, err := look(ctx)
 		switch {
@@ -57,6 +57,7 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 		}
 		if !p.done {
 			p.text += a.held.describe(ctx, a)
+			meter.tell(obstacles.news(ctx, a)...)
 		}
 		meter.show(p)
 		if p.done {
@@ -85,6 +86,8 @@ type meter struct {
 	tty   bool
 	last  string
 	drawn bool
+	// told is the last text that was too long for the bar, without its numbers.
+	told  string
 	start time.Time
 }
 
@@ -104,6 +107,11 @@ func (m *meter) show(p progress) {
 	if !m.tty {
 		line += p.figures
 	}
+	if whole := m.what + ": " + p.text; m.tty && len(whole) > barWidth && withoutNumbers(whole) != m.told { // its end may be advice
+		m.told = withoutNumbers(whole)
+		m.tell(whole)
+		m.last = line
+	}
 	if m.tty {
 		// Turn off line wrapping: the next redraw would not erase a second row.
 		fmt.Fprintf(m.a.stderr, "\r\x1b[K\x1b[?7l%s: %s\x1b[?7h", m.what, line)
@@ -111,6 +119,19 @@ func (m *meter) show(p progress) {
 		return
 	}
 	fmt.Fprintf(m.a.stderr, "%s: %s (%s)\n", m.what, line, command.ShortDuration(time.Since(m.start)))
+}
+
+// barWidth is the length of a line that every terminal shows whole.
+const barWidth = 80
+
+// tell prints whole lines above the bar.
+func (m *meter) tell(lines ...string) {
+	for _, line := range lines {
+		if m.drawn {
+			line, m.last = "\r\x1b[K"+line, ""
+		}
+		fmt.Fprintln(m.a.stderr, line)
+	}
 }
 
 func (m *meter) end() {

@@ -15,8 +15,9 @@ import (
 
 // PoolEjectCmd is `tarn pool eject`.
 type PoolEjectCmd struct {
-	Pool string `arg:"" help:"Name of a pool of this host that has only off-site or local copies."`
-	Now  bool   `help:"Only finish the running transfers, and do not bring the local copies up to date first."`
+	Pool   string `arg:"" help:"Name of a pool of this host that has only off-site or local copies."`
+	Now    bool   `help:"Only finish the running transfers, and do not bring the local copies up to date first." xor:"now"`
+	Strict bool   `help:"End with 5 if the pool was exported without the newest states." xor:"now"`
 }
 
 // Run brings the pool up to date, waits for its transfers, and exports it.
@@ -31,9 +32,9 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 	if err := withDeparture(ctx, []string{c.Pool}, c.checkIdle); err != nil {
 		return err
 	}
-	moment := "its copies may be behind: it has the states that arrived before this command"
+	current, moment := false, "its copies may be behind: it has the states that arrived before this command"
 	if !c.Now && !d.agent.Offsite.Enabled {
-		moment = c.catchUp(ctx, a, d.agent.Name)
+		current, moment = c.catchUp(ctx, a, d.agent.Name)
 	}
 	lock, err := offsite.LockPool(ctx, d.agent.PaceDir(), c.Pool, func() {
 		fmt.Fprintln(a.Stderr, "waiting for the transfers to the pool; `tarn replica list` on a server shows how far they are")
@@ -46,17 +47,20 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 		return command.Fail(command.ExitFailure, "%w", err).Next("`zpool list` shows whether it is imported, and `zfs mount` which of its datasets are mounted")
 	}
 	fmt.Fprintf(a.Stderr, "pool %s is exported, and its disks can be taken out; after `zpool import %[1]s` it goes on by itself\n%s\n", c.Pool, moment)
+	if c.Strict && !current {
+		return command.Fail(command.ExitUnavailable, "pool %s was not brought up to date", c.Pool).Next("after `zpool import %s`, `tarn status` says why", c.Pool)
+	}
 	return nil
 }
 
 // catchUp brings the pool's copies up to this moment, and returns a sentence about the result. The disk can be taken out
 // also without a cluster, so a failure is only reported.
-func (c *PoolEjectCmd) catchUp(ctx context.Context, a *App, host string) string {
+func (c *PoolEjectCmd) catchUp(ctx context.Context, a *App, host string) (current bool, result string) {
 	moment := time.Now().Format(time.RFC3339)
 	if err := a.API.CatchUp(ctx, host, c.Pool); err != nil {
-		return "it is behind, and lacks the newest states: " + command.ErrorText(err)
+		return false, "it is behind, and lacks the newest states: " + command.ErrorText(err)
 	}
-	return "its copies have all that was written before " + moment
+	return true, "its copies have all that was written before " + moment
 }
 
 // checkIdle refuses a pool that has an active replica.

@@ -1,6 +1,7 @@
 package past
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -50,8 +51,8 @@ func (t *Tree) Changes(ctx context.Context) ([]Change, error) {
 	if err := c.compareStates(ctx); err != nil {
 		return nil, err
 	}
-	for dir, f := range t.below {
-		if filepath.Dir(dir) == t.Path {
+	for _, f := range t.fileSystems()[1:] {
+		if filepath.Dir(f.dir) == t.Path && cmp.Or(t.below[f.dir], f) == f {
 			c.compareMember(ctx, f)
 		}
 	}

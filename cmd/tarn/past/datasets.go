@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -44,28 +42,23 @@ func dirOf(d zfs.Dataset) string {
 // returns the paths of all shares.
 func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths map[string]string) (shares []string, err error) {
 	host, all, err := listDatasets(ctx)
-	all = slices.DeleteFunc(all, func(d zfs.Dataset) bool { return d.Volume })
-	byDir := placeDatasets(all, copyPaths)
+	byDir := placeDatasets(slices.DeleteFunc(slices.Clone(all), func(d zfs.Dataset) bool { return d.Volume }), copyPaths)
 	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
 		if isShare(byDir[dir][0]) && !isDivergent(byDir[dir][0]) {
 			shares = append(shares, dir)
 		}
 	}
 	own := ownDir(byDir, t.Path, mount)
-	addDeparted(byDir, all)
-	former := ownDir(byDir, t.Path, mount)
-	maps.DeleteFunc(byDir, func(dir string, _ replicas) bool { return dir != own && dir != former && !within(t.Path, dir) })
-	if err != nil || len(byDir) == 0 {
+	t.journal = t.journalOf(all, byDir)
+	sets := t.chooseDatasets(all, byDir, own)
+	if err != nil || len(sets) == 0 {
 		return shares, err
 	}
-	if t.below, err = t.readDatasets(ctx, host, byDir); err != nil {
+	t.own = cmp.Or(t.own, &fileSystem{dir: t.Path})
+	if err := t.readDatasets(ctx, host, sets); err != nil {
 		return nil, err
 	}
-	t.own = cmp.Or(t.below[own], &fileSystem{dir: t.Path})
-	delete(t.below, own)
-	t.former = t.below[former]
-	delete(t.below, former)
-	switch members := slices.Collect(maps.Values(t.below)); {
+	switch members := t.fileSystems(); {
 	case t.own.hasStates():
 	case slices.ContainsFunc(members, (*fileSystem).hasStates): // a container
 		t.own.live = slices.ContainsFunc(members, func(f *fileSystem) bool { return f.live && f.hasStates() })
@@ -83,7 +76,8 @@ func listDatasets(ctx context.Context) (host *zfs.Host, all []zfs.Dataset, err e
 	if len(pools) == 0 { // without the tools or the right to run them, .zfs/snapshot is left
 		return nil, nil, nil
 	}
-	if host, err = zfs.New(zfs.Config{Pools: pools, UserProperties: []string{naming.MarkShare, naming.MarkSince, naming.MarkSource, naming.MarkInert, naming.MarkFormer, naming.MarkReason, zfs.PropRecorded}}); err != nil {
+	if host, err = zfs.New(zfs.Config{Pools: pools, UserProperties: []string{naming.MarkShare, naming.MarkSince, naming.MarkSource, naming.MarkInert, naming.MarkFormer, naming.MarkReason,
+		naming.MarkStays, naming.MarkRole, naming.Exclude, zfs.PropRecorded}}); err != nil {
 		return nil, nil, err
 	}
 	for _, pool := range pools {
@@ -121,38 +115,6 @@ func placeDatasets(all []zfs.Dataset, copyPaths map[string]string) map[string]re
 	return byDir
 }
 
-// leftAt returns when the member of a divergent copy left its tree, or zero if the copy has another reason.
-func leftAt(d zfs.Dataset) (at time.Time) {
-	if strings.EqualFold(d.Local(naming.MarkReason), "left_group") {
-		at, _ = time.Parse(time.RFC3339, d.Local(naming.MarkSince))
-	}
-	return at
-}
-
-// addDeparted gives the divergent copy of each former member the paths that it had below those of its parent.
-func addDeparted(byDir map[string]replicas, all []zfs.Dataset) {
-	dirs := map[string][]string{}
-	for dir, set := range byDir {
-		for _, d := range set {
-			dirs[d.Name] = append(dirs[d.Name], dir)
-		}
-	}
-	departed := slices.DeleteFunc(slices.Clone(all), func(d zfs.Dataset) bool { return leftAt(d).IsZero() })
-	slices.SortFunc(departed, func(a, b zfs.Dataset) int { return leftAt(b).Compare(leftAt(a)) })
-	for _, d := range departed {
-		former := d.Local(naming.MarkFormer)
-		parent := path.Dir(former)
-		for parent != "." && dirs[parent] == nil {
-			parent = path.Dir(parent)
-		}
-		for _, top := range dirs[parent] {
-			if dir := filepath.Join(top, strings.TrimPrefix(former, parent)); byDir[dir] == nil {
-				byDir[dir] = replicas{d}
-			}
-		}
-	}
-}
-
 // ownDir returns the deepest directory of byDir that has path, or "" if another file system is mounted between them.
 func ownDir(byDir map[string]replicas, path string, mount mounts.Mount) string {
 	for _, dir := range ancestors(path) {
@@ -166,24 +128,18 @@ func ownDir(byDir map[string]replicas, path string, mount mounts.Mount) string {
 // atOnce is how many datasets or states are read at the same time.
 const atOnce = 8
 
-func (t *Tree) readDatasets(ctx context.Context, host *zfs.Host, byDir map[string]replicas) (map[string]*fileSystem, error) {
-	all := map[string]*fileSystem{}
+func (t *Tree) readDatasets(ctx context.Context, host *zfs.Host, sets map[*fileSystem]replicas) error {
 	var g errgroup.Group
 	g.SetLimit(8 * atOnce) // the host joins these listings into few commands
-	for dir, set := range byDir {
-		f := &fileSystem{dir: dir, live: set[0].Mounted && !set[0].ReadOnly && dirOf(set[0]) == dir}
-		if dirOf(set[0]) != dir {
-			f.left = leftAt(set[0])
-		}
-		all[dir] = f
+	for f, set := range sets {
 		g.Go(func() error { return t.readStates(ctx, host, f, set) })
 	}
-	return all, g.Wait()
+	return g.Wait()
 }
 
 // readStates gives f the snapshots of those datasets that the caller can read.
 func (t *Tree) readStates(ctx context.Context, host *zfs.Host, f *fileSystem, set replicas) error {
-	seen := map[zfs.GUID]bool{}
+	seen, newest := map[zfs.GUID]bool{}, time.Time{}
 	for _, d := range set {
 		versions, err := host.Versions(ctx, d.Name)
 		snapshots := zfs.History(versions).Snapshots()
@@ -195,7 +151,11 @@ func (t *Tree) readStates(ctx context.Context, host *zfs.Host, f *fileSystem, se
 			continue
 		}
 		for _, v := range snapshots {
-			if !seen[v.GUID] {
+			undone := isDivergent(d) && d.Name != set[0].Name // such a state must not pass for the newest
+			if !undone && v.Creation.After(newest) {
+				newest = v.Creation
+			}
+			if !seen[v.GUID] && (!undone || v.Creation.Before(newest)) {
 				f.states = append(f.states, &State{Name: v.Name, Time: v.Creation, exact: true,
 					mount: func(ctx context.Context) (*os.File, error) { return t.mountSnapshot(ctx, host, d, v) }})
 			}

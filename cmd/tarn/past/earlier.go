@@ -57,7 +57,7 @@ func (t *Tree) lastChange(ctx context.Context, newest Moment, lost bool) (Moment
 		}
 	}
 	if !slices.Contains(t.own.states, last.Last) { // it is a member's
-		return Moment{State: t.own.stateAt(last.Last.Time), Name: last.Last.Name, Time: last.Last.Time}, nil
+		return Moment{Name: last.Last.Name, Time: last.Last.Time}, nil
 	}
 	return t.momentOf(last.Last), nil
 }
@@ -72,13 +72,19 @@ func (c Change) weight(lost bool) int {
 	return 0
 }
 
-// momentOf returns the moment of one of the own states. The newest one holds until now, since an idle file system gets
-// no further snapshots.
+// momentOf returns the moment of a state that has the path. The newest one holds until now, or until its file system left
+// the tree, since an idle one gets no further snapshots.
 func (t *Tree) momentOf(s *State) Moment {
-	if !s.Time.IsZero() && s == t.own.states[len(t.own.states)-1] {
-		return Moment{State: s, Time: time.Now()}
+	for _, f := range t.fileSystems() {
+		if n := len(f.states); s.Time.IsZero() || n == 0 || s != f.states[n-1] {
+			continue
+		}
+		if f.left.IsZero() {
+			return Moment{state: s, Time: time.Now()}
+		}
+		return Moment{state: s, Time: cmp.Or(t.journal.Last(f.id).Until, f.left).Add(-time.Second)}
 	}
-	return Moment{s, s.Name, s.Time}
+	return Moment{state: s, Name: s.Name, Time: s.Time}
 }
 
 // HasDir reports whether there is a directory at the path now.

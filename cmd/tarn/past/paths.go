@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/internal/asof"
 )
 
 // onDisk is descend from the root directory.
@@ -49,9 +51,7 @@ func (t *Tree) descend(top *os.File, names []string) (e entry, missing bool, err
 }
 
 // within reports whether path is dir, or lies below it.
-func within(dir, path string) bool {
-	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
-}
+func within(dir, path string) bool { return asof.Within(path, dir) }
 
 // below returns the names that lead from dir to path, which is within it.
 func below(dir, path string) []string {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/asof"
 )
 
 // TempPrefix begins the name that a file or a directory has until it is complete.
@@ -26,10 +27,13 @@ const TempPrefix = ".tarn-restore-"
 type Result struct {
 	// Target is the path of the restored file or directory.
 	Target string
-	// Dir means that it is a directory, and Members that there are datasets below it.
-	Dir, Members bool
-	// AsOf is the time of the newest state that it comes from, or zero.
-	AsOf time.Time
+	// Dir means that it is a directory.
+	Dir bool
+	// AsOf is the time of the newest state that it comes from, or zero. States has that of each dataset, by its directory.
+	AsOf   time.Time
+	States map[string]*State
+	// Excluded has the directories of the datasets that are left out of their tree on purpose.
+	Excluded []string
 	// Files counts the entries that were written, and Bytes their content.
 	Files, Bytes int64
 	// Kept has the existing entries that differ from the state, and were left as they are.
@@ -44,8 +48,9 @@ type Result struct {
 type copier struct {
 	*Tree
 	Result
-	// from is the file system that had the path at the moment.
-	from      *fileSystem
+	// from is the file system that had the path at the moment, and members has those below it.
+	from      part
+	members   map[string]part
 	moment    Moment
 	overwrite bool
 	// links has the first copy of each inode that has several names.
@@ -65,27 +70,19 @@ type place struct {
 // Restore copies the path, as of a moment, to target, or else to its own place. An existing directory gets the entries
 // that it lacks. With overwrite the files that differ are replaced. Nothing is ever deleted.
 func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite bool) (_ Result, err error) {
-	c := &copier{Tree: t, from: t.own, moment: m, overwrite: overwrite, links: map[[2]uint64]*place{}}
+	c := &copier{Tree: t, moment: m, overwrite: overwrite, links: map[[2]uint64]*place{}}
 	if c.Target, err = t.targetOf(target); err != nil {
 		return c.Result, err
 	}
-	if f := t.former; f != nil && f.wasThere(m) && f.unreadable != nil {
-		return c.Result, f.unreadable
-	} else if f != nil && f.wasThere(m) && f.stateOf(m) != nil {
-		c.from, c.moment.State = f, f.stateOf(m)
-	}
-	source, err := c.source(ctx, t.Path)
-	if c.Dir = source.isDir(); err == nil && c.Dir {
-		err = t.findBelow(ctx, math.MaxInt)
-	}
-	if err != nil {
+	if err = t.findBelow(ctx, math.MaxInt); err != nil {
 		return c.Result, err
 	}
-	maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return !f.wasThere(m) })
-	if c.Target == t.Path { // the place of a copy that is not mounted has to stay empty
-		maps.DeleteFunc(t.below, func(_ string, f *fileSystem) bool { return !f.live && f.unreadable == nil && f.left.IsZero() })
+	c.from, c.members = t.partsAt(m)
+	source, err := c.source(ctx, t.Path)
+	if c.Dir = source.isDir(); err != nil {
+		return c.Result, err
 	}
-	c.Members, c.AsOf = len(t.below) > 0, t.newestAt(c.moment)
+	c.account()
 	err = c.begin(ctx, source)
 	c.Bytes = t.Progress.Bytes.Load()
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
@@ -94,17 +91,30 @@ func (t *Tree) Restore(ctx context.Context, m Moment, target string, overwrite b
 	return c.Result, err
 }
 
-// newestAt returns the time of the newest of the states that a moment selects, or zero.
-func (t *Tree) newestAt(m Moment) (newest time.Time) {
-	if m.State != nil {
-		newest = m.State.Time
-	}
-	for _, f := range t.below {
-		if s := f.stateOf(m); s != nil && s.Time.After(newest) {
-			newest = s.Time
+// account records the state of each dataset in the result, or why it has none.
+func (c *copier) account() {
+	c.States = map[string]*State{}
+	byDir := func(a, b part) int { return strings.Compare(a.dir, b.dir) }
+	for _, p := range append(slices.SortedFunc(maps.Values(c.members), byDir), c.from) {
+		switch now := c.below[p.dir]; {
+		case c.Target == c.Path && now != nil && !now.live && now.unreadable == nil: // its place has to stay empty
+			if delete(c.members, p.dir); now.active && p.state != nil {
+				c.skip(p.dir, errors.New("its dataset is not mounted there, or is read-only"))
+			}
+		case p.state != nil:
+			if c.States[p.dir] = p.state; p.state.Time.After(c.AsOf) {
+				c.AsOf = p.state.Time
+			}
+		case p.outcome == asof.Excluded:
+			c.Excluded = append(c.Excluded, p.dir)
+		case p.outcome.Missing() || p.unreadable != nil:
+			c.skip(p.dir, p.lack(c.moment))
 		}
 	}
-	return newest
+}
+
+func (c *copier) skip(path string, why error) {
+	c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: path, Err: why})
 }
 
 // targetOf returns the path to write. As with cp, an existing directory means an entry in it.
@@ -133,13 +143,13 @@ func noDirectory(dir string) error {
 // source returns the entry at a path that is, or lies above, the tree's.
 func (c *copier) source(ctx context.Context, path string) (e entry, err error) {
 	missing := true
-	if c.moment.State != nil {
-		e, missing, err = c.lookUp(ctx, c.from, c.moment.State, path)
+	if c.from.state != nil && within(c.from.dir, path) {
+		e, missing, err = c.lookUp(ctx, &c.from.fileSystem, c.from.state, path)
 	}
 	switch {
 	case err != nil || !missing:
 		return e, err
-	case len(c.memberNames(path)) > 0:
+	case len(c.memberNames(path)) > 0 || !within(c.from.dir, path):
 		return plainDir(), nil
 	}
 	return e, command.Fail(command.ExitNotFound, "%s did not exist at that time", command.FileWord(path)).Next("`tarn file history %s` shows when it did", command.FileWord(path))

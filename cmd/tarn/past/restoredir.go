@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/asof"
 )
 
 func (c *copier) copyDir(ctx context.Context, source entry, from string, into *os.File, at *place) error {
@@ -42,6 +43,8 @@ func (c *copier) fill(ctx context.Context, source entry, from string, target *os
 // entriesOf opens a directory, unless it is a plainDir, and returns the names to restore in it.
 func (c *copier) entriesOf(source entry, from string) (dir *os.File, names []string, err error) {
 	switch {
+	case source.dir == nil && !within(c.Path, from):
+		return nil, below(from, c.Path)[:1], nil
 	case source.dir == nil:
 	case !within(c.Path, from):
 		dir, err = openDir(source.dir, source.name)
@@ -54,8 +57,8 @@ func (c *copier) entriesOf(source entry, from string) (dir *os.File, names []str
 
 // memberNames returns the names in a directory that lead to members which have a state at the moment.
 func (c *copier) memberNames(dir string) (names []string) {
-	for top, f := range c.below {
-		if top != dir && within(dir, top) && (f.stateOf(c.moment) != nil || f.unreadable != nil) {
+	for top, p := range c.members {
+		if top != dir && within(dir, top) && p.state != nil {
 			names = append(names, below(dir, top)[0])
 		}
 	}
@@ -64,12 +67,12 @@ func (c *copier) memberNames(dir string) (names []string) {
 
 // child returns an entry of dir, which may be nil, or the top directory of the member that is mounted on it.
 func (c *copier) child(ctx context.Context, dir *os.File, from string) (source entry, err error) {
-	f := c.below[from]
+	p, isMember := c.members[from]
 	switch {
-	case f != nil && f.unreadable != nil:
-		return source, f.unreadable
-	case f != nil && f.stateOf(c.moment) != nil:
-		source, _, err = c.lookUp(ctx, f, f.stateOf(c.moment), from)
+	case from == c.from.dir: // a former member, whose parent directories are gone, too
+		return c.source(ctx, from)
+	case p.state != nil:
+		source, _, err = c.lookUp(ctx, &p.fileSystem, p.state, from)
 		return source, err
 	case dir == nil:
 		return plainDir(), nil
@@ -78,8 +81,8 @@ func (c *copier) child(ctx context.Context, dir *os.File, from string) (source e
 	if errors.Is(err, fs.ErrNotExist) && len(c.memberNames(from)) > 0 {
 		return plainDir(), nil
 	}
-	if err == nil && f != nil && source.isEmptyDir() {
-		c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: from, Err: errors.New("it is a dataset of its own, and has no state of that time")})
+	if err == nil && isMember && p.outcome == asof.Later && p.unreadable == nil && source.isEmptyDir() { // it was mounted there already
+		c.skip(from, p.lack(c.moment))
 	}
 	return source, err
 }
@@ -91,7 +94,7 @@ func (c *copier) putChild(ctx context.Context, dir *os.File, from string, into *
 		err = c.put(ctx, source, from, into, at)
 	}
 	if _, refused := errors.AsType[*command.Failure](err); refused || errors.Is(err, fs.ErrPermission) {
-		c.Unread = append(c.Unread, &fs.PathError{Op: "skipped", Path: from, Err: cause(err)})
+		c.skip(from, cause(err))
 		return nil
 	}
 	return err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -15,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"tarn/agent/naming"
 	"tarn/cmd/tarn/command"
+	"tarn/internal/asof"
 )
 
 // State is a snapshot of a file system.
@@ -42,37 +41,16 @@ type fileSystem struct {
 	states []*State
 	// live means that its present files are at dir, and that this is no copy.
 	live bool
+	// active means that it is the active replica, mounted or not.
+	active bool
 	// unreadable says why its states cannot be read, or is nil.
 	unreadable error
 	// left is when it left its tree, as by `zfs destroy`, or zero.
 	left time.Time
+	// id is that of its share in Tree.journal, or "". excluded means that it is left out of its tree on purpose.
+	id       string
+	excluded bool
 }
-
-// wasThere reports whether the file system had not left its tree at a moment.
-func (f *fileSystem) wasThere(m Moment) bool { return f.left.IsZero() || m.Time.Before(f.left) }
-
-// stateAt returns the newest state at or before a time, or nil.
-func (f *fileSystem) stateAt(at time.Time) *State {
-	for _, s := range slices.Backward(f.states) {
-		if !s.Time.IsZero() && !s.Time.After(at) {
-			return s
-		}
-	}
-	return nil
-}
-
-// stateNamed returns the newest state with a name, or nil.
-func (f *fileSystem) stateNamed(name string) *State {
-	for _, s := range slices.Backward(f.states) {
-		if name != "" && naming.Means(name, s.Name) {
-			return s
-		}
-	}
-	return nil
-}
-
-// stateOf returns the state of a file system below the path at a moment, or nil.
-func (f *fileSystem) stateOf(m Moment) *State { return cmp.Or(f.stateNamed(m.Name), f.stateAt(m.Time)) }
 
 // hasStates reports whether it has states, which the caller may be unable to read.
 func (f *fileSystem) hasStates() bool { return len(f.states) > 0 || f.unreadable != nil }
@@ -86,8 +64,9 @@ type Tree struct {
 
 	// own has Path. It has no states if Path is in a container.
 	own *fileSystem
-	// former had Path before it left the tree. It may be nil.
-	former *fileSystem
+	// former are the other file systems that had Path, or were below it, at some time. journal says when, by their paths.
+	former  []*fileSystem
+	journal asof.Journal
 	// below has the file systems below Path by their directories, and findBelow fills it down to a depth.
 	below     map[string]*fileSystem
 	findBelow func(ctx context.Context, depth int) error
@@ -155,63 +134,13 @@ func (t *Tree) Live() bool { return t.own.live }
 func (t *Tree) Top() string { return t.own.dir }
 
 // Oldest returns the time of the oldest state, or zero.
-func (t *Tree) Oldest() time.Time {
-	i := slices.IndexFunc(t.own.states, func(s *State) bool { return !s.Time.IsZero() })
-	if i < 0 {
-		return time.Time{}
-	}
-	return t.own.states[i].Time
-}
+func (t *Tree) Oldest() time.Time { return t.own.oldest() }
 
-// Moment selects a state of each file system.
-type Moment struct {
-	// State is that of the file system in which the path lies. It is nil for a container.
-	State *State
-	// Name selects the states of the file systems below the path, and Time those that have no such name. Both may be empty.
-	Name string
-	Time time.Time
-}
-
-// At returns the moment of the state with a name, or else that of a time.
-func (t *Tree) At(name string, at time.Time) (Moment, error) {
-	if name != "" {
-		for _, f := range append([]*fileSystem{t.own}, slices.Collect(maps.Values(t.below))...) {
-			if s := f.stateNamed(name); s != nil {
-				m := Moment{Name: name, Time: s.Time}
-				m.State = t.own.stateOf(m)
-				return m, nil
-			}
-		}
-		return Moment{}, command.Usage("%q is neither a time nor the name of a state here", name).Next("`tarn file history %s` lists the times", command.FileWord(t.Path))
+func (f *fileSystem) oldest() time.Time {
+	if i := slices.IndexFunc(f.states, func(s *State) bool { return !s.Time.IsZero() }); i >= 0 {
+		return f.states[i].Time
 	}
-	if at.After(time.Now()) {
-		return Moment{}, command.Usage("%s is in the future", at.Local().Format(time.RFC3339))
-	}
-	s := t.own.stateAt(at)
-	if s == nil && len(t.own.states) > 0 {
-		return Moment{}, command.Fail(command.ExitNotFound, "%w is as old as that; the oldest is of %s", ErrNoState, t.Oldest().Local().Format(time.RFC3339))
-	}
-	return Moment{State: s, Time: at}, nil
-}
-
-// Marked returns the moment of the newest state at or before a time that `tarn mark` has taken.
-func (t *Tree) Marked(at time.Time) (Moment, error) {
-	all := []*fileSystem{t.own}
-	if len(t.own.states) == 0 { // a container
-		all = slices.Collect(maps.Values(t.below))
-	}
-	newest := &State{}
-	for _, f := range all {
-		for _, s := range f.states {
-			if naming.IsMarked(s.Name) && !s.Time.After(at) && !s.Time.Before(newest.Time) {
-				newest = s
-			}
-		}
-	}
-	if newest.Name == "" {
-		return Moment{}, command.Fail(command.ExitNotFound, "%w was taken by `tarn mark` at or before %s", ErrNoState, at.Local().Format(time.RFC3339))
-	}
-	return t.At(newest.Name, at)
+	return time.Time{}
 }
 
 // ErrNoState is in the errors which say that a state is missing here. Another host may have it.

@@ -38,9 +38,15 @@ type sighting struct {
 	err error
 }
 
-// Versions returns the distinct versions of the path, oldest first.
+// Versions returns the distinct versions of the path, oldest first. If it has none, they are those in a former member.
 func (t *Tree) Versions(ctx context.Context) ([]Version, error) {
-	return t.versions(ctx, t.own, t.Path)
+	all, err := t.versions(ctx, t.own, t.Path)
+	for _, f := range t.former {
+		if len(all) == 0 && err == nil && within(f.dir, t.Path) {
+			all, err = t.versions(ctx, f, t.Path)
+		}
+	}
+	return all, err
 }
 
 func (t *Tree) versions(ctx context.Context, f *fileSystem, path string) (all []Version, err error) {

@@ -14,6 +14,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/cmd/tarn/command"
+	"tarn/internal/asof"
 	"tarn/internal/loop"
 	"tarn/zfs"
 )
@@ -29,10 +30,12 @@ func CloneVolume(ctx context.Context, volume, name string, at time.Time, marked 
 		return "", state, err
 	}
 	versions, err := host.Versions(ctx, d.Name)
-	for _, v := range zfs.History(versions).Snapshots() {
-		if name != "" && naming.Means(name, v.Name) || name == "" && !v.Creation.After(at) && (!marked || naming.IsMarked(v.Name)) {
-			state = v
-		}
+	if name != "" {
+		at = time.Time{}
+	}
+	snapshots := zfs.History(versions).Snapshots()
+	if i := (asof.Query{At: at, Consistent: marked}).Pick(naming.States(snapshots, name)); i >= 0 {
+		state = snapshots[i]
 	}
 	if err != nil || state.GUID == 0 {
 		return "", state, cmp.Or[error](err, command.Fail(command.ExitNotFound, "%s has no such state", d.Name).Next("zfs list -t snapshot -o name,creation %s", command.FileWord(d.Name)))

@@ -754,7 +754,9 @@ type Assignment struct {
 	// Set if the share has the extra spec tarn:backup.
 	Backup BackupPart `protobuf:"varint,430,opt,name=backup,proto3,enum=tarn.v1.BackupPart" json:"backup,omitempty"`
 	// The leader may have to delete a replica of the share, and needs HistoryExtent.list.
-	ListStates    bool `protobuf:"varint,440,opt,name=list_states,json=listStates,proto3" json:"list_states,omitempty"`
+	ListStates bool `protobuf:"varint,440,opt,name=list_states,json=listStates,proto3" json:"list_states,omitempty"`
+	// In a group: the share's own stays, and for the group's share also those of former members.
+	Stays         []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1165,6 +1167,13 @@ func (x *Assignment) GetListStates() bool {
 		return x.ListStates
 	}
 	return false
+}
+
+func (x *Assignment) GetStays() []*MemberStay {
+	if x != nil {
+		return x.Stays
+	}
+	return nil
 }
 
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
@@ -2190,6 +2199,7 @@ type Inquiry struct {
 	//	*Inquiry_Base
 	//	*Inquiry_History
 	//	*Inquiry_Copies
+	//	*Inquiry_Arrival
 	Question      isInquiry_Question `protobuf_oneof:"question"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2293,6 +2303,15 @@ func (x *Inquiry) GetCopies() *CopiesQuestion {
 	return nil
 }
 
+func (x *Inquiry) GetArrival() *CheckRecoveryRequest {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_Arrival); ok {
+			return x.Arrival
+		}
+	}
+	return nil
+}
+
 type isInquiry_Question interface {
 	isInquiry_Question()
 }
@@ -2321,6 +2340,10 @@ type Inquiry_Copies struct {
 	Copies *CopiesQuestion `protobuf:"bytes,15,opt,name=copies,proto3,oneof"`
 }
 
+type Inquiry_Arrival struct {
+	Arrival *CheckRecoveryRequest `protobuf:"bytes,16,opt,name=arrival,proto3,oneof"`
+}
+
 func (*Inquiry_Retention) isInquiry_Question() {}
 
 func (*Inquiry_Divergent) isInquiry_Question() {}
@@ -2332,6 +2355,8 @@ func (*Inquiry_Base) isInquiry_Question() {}
 func (*Inquiry_History) isInquiry_Question() {}
 
 func (*Inquiry_Copies) isInquiry_Question() {}
+
+func (*Inquiry_Arrival) isInquiry_Question() {}
 
 // InquiryAnswer answers the inquiry of the same id.
 type InquiryAnswer struct {
@@ -2347,6 +2372,7 @@ type InquiryAnswer struct {
 	//	*InquiryAnswer_Base
 	//	*InquiryAnswer_History
 	//	*InquiryAnswer_Copies
+	//	*InquiryAnswer_Arrival
 	Answer        isInquiryAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2457,6 +2483,15 @@ func (x *InquiryAnswer) GetCopies() *CopiesAnswer {
 	return nil
 }
 
+func (x *InquiryAnswer) GetArrival() *CheckRecoveryResponse {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_Arrival); ok {
+			return x.Arrival
+		}
+	}
+	return nil
+}
+
 type isInquiryAnswer_Answer interface {
 	isInquiryAnswer_Answer()
 }
@@ -2485,6 +2520,10 @@ type InquiryAnswer_Copies struct {
 	Copies *CopiesAnswer `protobuf:"bytes,15,opt,name=copies,proto3,oneof"`
 }
 
+type InquiryAnswer_Arrival struct {
+	Arrival *CheckRecoveryResponse `protobuf:"bytes,16,opt,name=arrival,proto3,oneof"`
+}
+
 func (*InquiryAnswer_Retention) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
@@ -2496,6 +2535,8 @@ func (*InquiryAnswer_Base) isInquiryAnswer_Answer() {}
 func (*InquiryAnswer_History) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Copies) isInquiryAnswer_Answer() {}
+
+func (*InquiryAnswer_Arrival) isInquiryAnswer_Answer() {}
 
 // RetentionQuestion asks which snapshots retention would keep and remove under the policy keep.
 type RetentionQuestion struct {
@@ -2787,7 +2828,9 @@ type ManageQuestion struct {
 	// The share is a backup.
 	Backup bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Only answer whether the source of a backup may get a copy on an off-site host.
-	Offsite       bool `protobuf:"varint,431,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	Offsite bool `protobuf:"varint,431,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// The policy for ManageFinding.unsent_snapshots.
+	KeepCopy      *KeepPolicy `protobuf:"bytes,450,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2911,6 +2954,13 @@ func (x *ManageQuestion) GetOffsite() bool {
 		return x.Offsite
 	}
 	return false
+}
+
+func (x *ManageQuestion) GetKeepCopy() *KeepPolicy {
+	if x != nil {
+		return x.KeepCopy
+	}
+	return nil
 }
 
 // BaseQuestion asks from which incremental base this replica could update a copy that has the given
@@ -4781,8 +4831,11 @@ type StoredCopy struct {
 	// For the divergent copy of a member that has left its group: when it was put aside, and the name that it had.
 	AsideAt       *timestamppb.Timestamp `protobuf:"bytes,441,opt,name=aside_at,json=asideAt,proto3" json:"aside_at,omitempty"`
 	FormerDataset string                 `protobuf:"bytes,442,opt,name=former_dataset,json=formerDataset,proto3" json:"former_dataset,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// From the dataset's marks: Assignment.stays, and for a group's share also those of members without a copy here.
+	Stays           []*MemberStay   `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
+	DivergentReason DivergentReason `protobuf:"varint,451,opt,name=divergent_reason,json=divergentReason,proto3,enum=tarn.v1.DivergentReason" json:"divergent_reason,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StoredCopy) Reset() {
@@ -4976,6 +5029,20 @@ func (x *StoredCopy) GetFormerDataset() string {
 	return ""
 }
 
+func (x *StoredCopy) GetStays() []*MemberStay {
+	if x != nil {
+		return x.Stays
+	}
+	return nil
+}
+
+func (x *StoredCopy) GetDivergentReason() DivergentReason {
+	if x != nil {
+		return x.DivergentReason
+	}
+	return DivergentReason_DIVERGENT_REASON_UNSPECIFIED
+}
+
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
@@ -5015,7 +5082,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\x99\x10\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xc5\x10\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -5081,7 +5148,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"recovering\x12,\n" +
 	"\x06backup\x18\xae\x03 \x01(\x0e2\x13.tarn.v1.BackupPartR\x06backup\x12 \n" +
 	"\vlist_states\x18\xb8\x03 \x01(\bR\n" +
-	"listStates\"c\n" +
+	"listStates\x12*\n" +
+	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -5173,7 +5241,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\asent_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x122\n" +
 	"\x12peer_clock_differs\x18\xdf\x02 \x01(\bH\x00R\x10peerClockDiffers\x88\x01\x01\x12(\n" +
 	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchangedB\x15\n" +
-	"\x13_peer_clock_differs\"\xe6\x02\n" +
+	"\x13_peer_clock_differs\"\xa1\x03\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -5182,9 +5250,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06manage\x18\f \x01(\v2\x17.tarn.v1.ManageQuestionH\x00R\x06manage\x12+\n" +
 	"\x04base\x18\r \x01(\v2\x15.tarn.v1.BaseQuestionH\x00R\x04base\x124\n" +
 	"\ahistory\x18\x0e \x01(\v2\x18.tarn.v1.HistoryQuestionH\x00R\ahistory\x121\n" +
-	"\x06copies\x18\x0f \x01(\v2\x17.tarn.v1.CopiesQuestionH\x00R\x06copiesB\n" +
+	"\x06copies\x18\x0f \x01(\v2\x17.tarn.v1.CopiesQuestionH\x00R\x06copies\x129\n" +
+	"\aarrival\x18\x10 \x01(\v2\x1d.tarn.v1.CheckRecoveryRequestH\x00R\aarrivalB\n" +
 	"\n" +
-	"\bquestion\"\xf7\x02\n" +
+	"\bquestion\"\xb3\x03\n" +
 	"\rInquiryAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x129\n" +
@@ -5194,7 +5263,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06manage\x18\f \x01(\v2\x16.tarn.v1.ManageFindingH\x00R\x06manage\x12*\n" +
 	"\x04base\x18\r \x01(\v2\x14.tarn.v1.BaseFindingH\x00R\x04base\x122\n" +
 	"\ahistory\x18\x0e \x01(\v2\x16.tarn.v1.HistoryAnswerH\x00R\ahistory\x12/\n" +
-	"\x06copies\x18\x0f \x01(\v2\x15.tarn.v1.CopiesAnswerH\x00R\x06copiesB\b\n" +
+	"\x06copies\x18\x0f \x01(\v2\x15.tarn.v1.CopiesAnswerH\x00R\x06copies\x12:\n" +
+	"\aarrival\x18\x10 \x01(\v2\x1e.tarn.v1.CheckRecoveryResponseH\x00R\aarrivalB\b\n" +
 	"\x06answer\"\xa1\x01\n" +
 	"\x11RetentionQuestion\x12\x1d\n" +
 	"\n" +
@@ -5217,7 +5287,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vlocked_root\x18\xaf\x03 \x01(\tR\n" +
 	"lockedRoot\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\x8b\x03\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xbe\x03\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
@@ -5231,7 +5301,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12(\n" +
 	"\x04keep\x18\xde\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12\x17\n" +
 	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12\x19\n" +
-	"\aoffsite\x18\xaf\x03 \x01(\bR\aoffsite\"A\n" +
+	"\aoffsite\x18\xaf\x03 \x01(\bR\aoffsite\x121\n" +
+	"\tkeep_copy\x18\xc2\x03 \x01(\v2\x13.tarn.v1.KeepPolicyR\bkeepCopy\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -5399,7 +5470,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"consistent\"^\n" +
 	"\fCopiesAnswer\x12+\n" +
 	"\x06copies\x18\x01 \x03(\v2\x13.tarn.v1.StoredCopyR\x06copies\x12!\n" +
-	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xdb\x06\n" +
+	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xcd\a\n" +
 	"\n" +
 	"StoredCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
@@ -5427,7 +5498,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bgroup_id\x18\xb0\x03 \x01(\tR\agroupId\x128\n" +
 	"\toldest_at\x18\xb8\x03 \x01(\v2\x1a.google.protobuf.TimestampR\boldestAt\x126\n" +
 	"\baside_at\x18\xb9\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aasideAt\x12&\n" +
-	"\x0eformer_dataset\x18\xba\x03 \x01(\tR\rformerDataset*W\n" +
+	"\x0eformer_dataset\x18\xba\x03 \x01(\tR\rformerDataset\x12*\n" +
+	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12D\n" +
+	"\x10divergent_reason\x18\xc3\x03 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x0fdivergentReason*W\n" +
 	"\n" +
 	"BackupPart\x12\x1b\n" +
 	"\x17BACKUP_PART_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -5523,26 +5596,30 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*Offsite)(nil),               // 58: tarn.v1.Offsite
 	(*timestamppb.Timestamp)(nil), // 59: google.protobuf.Timestamp
 	(*CopyLabel)(nil),             // 60: tarn.v1.CopyLabel
-	(AccessLevel)(0),              // 61: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 62: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 63: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 64: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 65: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 66: tarn.v1.HeldOrder
-	(*GossipOrders)(nil),          // 67: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 68: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 69: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 70: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 71: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 72: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 73: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 74: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 75: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 76: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 77: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 78: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 79: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 80: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 61: tarn.v1.MemberStay
+	(AccessLevel)(0),              // 62: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 63: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 64: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 65: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 66: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 67: tarn.v1.HeldOrder
+	(*GossipOrders)(nil),          // 68: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 69: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 70: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 71: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 72: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 73: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 74: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 75: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 76: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 77: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 78: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 79: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 80: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 81: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 82: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 83: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 84: tarn.v1.DivergentReason
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
@@ -5572,107 +5649,113 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	59,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
 	60,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	55,  // 27: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	59,  // 28: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	12,  // 29: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	17,  // 30: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	1,   // 31: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	43,  // 32: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	43,  // 33: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	61,  // 34: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	32,  // 35: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	30,  // 36: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	62,  // 37: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	22,  // 38: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	63,  // 39: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	64,  // 40: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	29,  // 41: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	65,  // 42: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	59,  // 43: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	59,  // 44: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	44,  // 45: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	66,  // 46: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	21,  // 47: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	67,  // 48: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	7,   // 49: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	44,  // 50: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	59,  // 51: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	23,  // 52: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	26,  // 53: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	27,  // 54: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	28,  // 55: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	24,  // 56: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	46,  // 57: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	68,  // 58: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	69,  // 59: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	70,  // 60: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	71,  // 61: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	25,  // 62: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	47,  // 63: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	55,  // 64: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	59,  // 65: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	59,  // 66: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	72,  // 67: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	57,  // 68: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	55,  // 69: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	31,  // 70: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	52,  // 71: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	59,  // 72: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 73: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	73,  // 74: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	37,  // 75: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	74,  // 76: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	38,  // 77: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	75,  // 78: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	39,  // 79: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	39,  // 80: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	63,  // 81: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	76,  // 82: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	36,  // 83: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	77,  // 84: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	35,  // 85: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	33,  // 86: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	45,  // 87: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	78,  // 88: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	34,  // 89: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	50,  // 90: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	59,  // 91: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	59,  // 92: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	59,  // 93: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	59,  // 94: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	59,  // 95: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	41,  // 96: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	41,  // 97: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	41,  // 98: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	50,  // 99: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	50,  // 100: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	50,  // 101: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	59,  // 102: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	48,  // 103: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	60,  // 104: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	59,  // 105: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	79,  // 106: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	59,  // 107: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	59,  // 108: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	79,  // 109: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	80,  // 110: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	59,  // 111: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	59,  // 112: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	5,   // 113: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 114: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	19,  // 115: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	40,  // 116: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 117: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 118: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 119: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	20,  // 120: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	42,  // 121: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 122: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	118, // [118:123] is the sub-list for method output_type
-	113, // [113:118] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	61,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	55,  // 28: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	59,  // 29: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	12,  // 30: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	17,  // 31: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	1,   // 32: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	43,  // 33: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	43,  // 34: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	62,  // 35: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	32,  // 36: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	30,  // 37: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	63,  // 38: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	22,  // 39: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	64,  // 40: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	65,  // 41: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	29,  // 42: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	66,  // 43: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	59,  // 44: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	59,  // 45: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	44,  // 46: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	67,  // 47: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	21,  // 48: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	68,  // 49: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	7,   // 50: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	44,  // 51: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	59,  // 52: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	23,  // 53: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	26,  // 54: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	27,  // 55: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	28,  // 56: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	24,  // 57: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	46,  // 58: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	69,  // 59: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	70,  // 60: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	71,  // 61: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	72,  // 62: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	73,  // 63: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	25,  // 64: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	47,  // 65: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	74,  // 66: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	55,  // 67: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	59,  // 68: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	59,  // 69: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	75,  // 70: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	57,  // 71: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	55,  // 72: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	55,  // 73: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	31,  // 74: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	52,  // 75: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	59,  // 76: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 77: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	76,  // 78: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	37,  // 79: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	77,  // 80: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	38,  // 81: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	78,  // 82: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	39,  // 83: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	39,  // 84: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	64,  // 85: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	79,  // 86: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	36,  // 87: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	80,  // 88: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	35,  // 89: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	33,  // 90: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	45,  // 91: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	81,  // 92: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	34,  // 93: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	50,  // 94: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	59,  // 95: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	59,  // 96: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	59,  // 97: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	59,  // 98: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	59,  // 99: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	41,  // 100: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	41,  // 101: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	41,  // 102: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	50,  // 103: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	50,  // 104: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	50,  // 105: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	59,  // 106: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	48,  // 107: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	60,  // 108: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	59,  // 109: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	82,  // 110: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	59,  // 111: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	59,  // 112: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	82,  // 113: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	83,  // 114: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	59,  // 115: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	59,  // 116: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	61,  // 117: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	84,  // 118: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	5,   // 119: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 120: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	19,  // 121: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	40,  // 122: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 123: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 124: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 125: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	20,  // 126: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	42,  // 127: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 128: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	124, // [124:129] is the sub-list for method output_type
+	119, // [119:124] is the sub-list for method input_type
+	119, // [119:119] is the sub-list for extension type_name
+	119, // [119:119] is the sub-list for extension extendee
+	0,   // [0:119] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -5690,6 +5773,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_Base)(nil),
 		(*Inquiry_History)(nil),
 		(*Inquiry_Copies)(nil),
+		(*Inquiry_Arrival)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[20].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
@@ -5698,6 +5782,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_Base)(nil),
 		(*InquiryAnswer_History)(nil),
 		(*InquiryAnswer_Copies)(nil),
+		(*InquiryAnswer_Arrival)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}

@@ -217,20 +217,26 @@ const (
 	LeftReason_LEFT_REASON_NO_STATE LeftReason = 7
 	// It was not asked for: the request has alone or list.
 	LeftReason_LEFT_REASON_NOT_ASKED LeftReason = 8
+	// It is excluded from its tree.
+	LeftReason_LEFT_REASON_EXCLUDED LeftReason = 9
+	// It was elsewhere in its tree at the requested time.
+	LeftReason_LEFT_REASON_MOVED LeftReason = 10
 )
 
 // Enum value maps for LeftReason.
 var (
 	LeftReason_name = map[int32]string{
-		0: "LEFT_REASON_UNSPECIFIED",
-		1: "LEFT_REASON_DIVERGENT",
-		2: "LEFT_REASON_FORMER",
-		3: "LEFT_REASON_OLDER",
-		4: "LEFT_REASON_UNLABELLED",
-		5: "LEFT_REASON_NO_COPY",
-		6: "LEFT_REASON_BACKUP",
-		7: "LEFT_REASON_NO_STATE",
-		8: "LEFT_REASON_NOT_ASKED",
+		0:  "LEFT_REASON_UNSPECIFIED",
+		1:  "LEFT_REASON_DIVERGENT",
+		2:  "LEFT_REASON_FORMER",
+		3:  "LEFT_REASON_OLDER",
+		4:  "LEFT_REASON_UNLABELLED",
+		5:  "LEFT_REASON_NO_COPY",
+		6:  "LEFT_REASON_BACKUP",
+		7:  "LEFT_REASON_NO_STATE",
+		8:  "LEFT_REASON_NOT_ASKED",
+		9:  "LEFT_REASON_EXCLUDED",
+		10: "LEFT_REASON_MOVED",
 	}
 	LeftReason_value = map[string]int32{
 		"LEFT_REASON_UNSPECIFIED": 0,
@@ -242,6 +248,8 @@ var (
 		"LEFT_REASON_BACKUP":      6,
 		"LEFT_REASON_NO_STATE":    7,
 		"LEFT_REASON_NOT_ASKED":   8,
+		"LEFT_REASON_EXCLUDED":    9,
+		"LEFT_REASON_MOVED":       10,
 	}
 )
 
@@ -3953,7 +3961,7 @@ type RecoveredDataset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of its share or member, or of its source.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its name on the receiving host. Empty unless it is in place.
+	// Its name on the receiving host. Empty for a container, and unless it is in place.
 	Dataset string `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	// The state that it ends with. The GUID is 0 unless the request has a time.
 	State *RecoveryGoal `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
@@ -8298,7 +8306,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x12RECOVERY_KIND_LOST\x10\x01\x12\x17\n" +
 	"\x13RECOVERY_KIND_FOUND\x10\x02\x12\x15\n" +
 	"\x11RECOVERY_KIND_NEW\x10\x03\x12\x17\n" +
-	"\x13RECOVERY_KIND_BEGUN\x10\x04*\xf5\x01\n" +
+	"\x13RECOVERY_KIND_BEGUN\x10\x04*\xa6\x02\n" +
 	"\n" +
 	"LeftReason\x12\x1b\n" +
 	"\x17LEFT_REASON_UNSPECIFIED\x10\x00\x12\x19\n" +
@@ -8309,7 +8317,10 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x13LEFT_REASON_NO_COPY\x10\x05\x12\x16\n" +
 	"\x12LEFT_REASON_BACKUP\x10\x06\x12\x18\n" +
 	"\x14LEFT_REASON_NO_STATE\x10\a\x12\x19\n" +
-	"\x15LEFT_REASON_NOT_ASKED\x10\b2\xcc\x06\n" +
+	"\x15LEFT_REASON_NOT_ASKED\x10\b\x12\x18\n" +
+	"\x14LEFT_REASON_EXCLUDED\x10\t\x12\x15\n" +
+	"\x11LEFT_REASON_MOVED\x10\n" +
+	"2\xcc\x06\n" +
 	"\x10ShareTypeService\x12F\n" +
 	"\x0fCreateShareType\x12\x1f.tarn.v1.CreateShareTypeRequest\x1a\x12.tarn.v1.ShareType\x127\n" +
 	"\fGetShareType\x12\x13.tarn.v1.GetRequest\x1a\x12.tarn.v1.ShareType\x12Q\n" +
@@ -8345,7 +8356,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xb2\x10\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\x82\x11\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -8367,7 +8378,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0eSetReplicaKeep\x12\x1e.tarn.v1.SetReplicaKeepRequest\x1a\x10.tarn.v1.Replica\x12H\n" +
 	"\x11SetReplicaOffsite\x12!.tarn.v1.SetReplicaOffsiteRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
 	"\x0eRecoverReplica\x12\x1e.tarn.v1.RecoverReplicaRequest\x1a\x10.tarn.v1.Replica\x12A\n" +
-	"\rRecoverShares\x12\x1d.tarn.v1.RecoverSharesRequest\x1a\x11.tarn.v1.Recovery\x12W\n" +
+	"\rRecoverShares\x12\x1d.tarn.v1.RecoverSharesRequest\x1a\x11.tarn.v1.Recovery\x12N\n" +
+	"\rCheckRecovery\x12\x1d.tarn.v1.CheckRecoveryRequest\x1a\x1e.tarn.v1.CheckRecoveryResponse\x12W\n" +
 	"\x1aListReplicaExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12`\n" +
 	"\x13ListDivergentCopies\x12#.tarn.v1.ListDivergentCopiesRequest\x1a$.tarn.v1.ListDivergentCopiesResponse\x12N\n" +
 	"\x10GetDivergentCopy\x12 .tarn.v1.GetDivergentCopyRequest\x1a\x18.tarn.v1.DivergentDetail\x12P\n" +
@@ -8582,8 +8594,10 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*UnknownReplica)(nil),                // 148: tarn.v1.UnknownReplica
 	(*RecordedDataset)(nil),               // 149: tarn.v1.RecordedDataset
 	(*QuotaUsage)(nil),                    // 150: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 151: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 152: tarn.v1.DivergentDetail
+	(*CheckRecoveryRequest)(nil),          // 151: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 152: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 153: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 154: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
@@ -8758,131 +8772,133 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	44,  // 169: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
 	45,  // 170: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
 	46,  // 171: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	5,   // 172: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	93,  // 173: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	99,  // 174: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	100, // 175: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	95,  // 176: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	97,  // 177: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	97,  // 178: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	98,  // 179: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	63,  // 180: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	5,   // 181: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	66,  // 182: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	68,  // 183: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	69,  // 184: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	64,  // 185: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	65,  // 186: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	40,  // 187: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	5,   // 188: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	70,  // 189: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	72,  // 190: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	5,   // 191: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	77,  // 192: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	79,  // 193: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	5,   // 194: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	73,  // 195: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	5,   // 196: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	74,  // 197: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	76,  // 198: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	5,   // 199: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	80,  // 200: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	151, // 201: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	80,  // 202: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	5,   // 203: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	82,  // 204: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	5,   // 205: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	84,  // 206: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	117, // 207: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	117, // 208: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	8,   // 209: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	117, // 210: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	4,   // 211: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	117, // 212: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	117, // 213: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	117, // 214: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	117, // 215: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	32,  // 216: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	32,  // 217: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	124, // 218: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	124, // 219: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	23,  // 220: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	124, // 221: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	27,  // 222: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	4,   // 223: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	124, // 224: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	124, // 225: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	124, // 226: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	124, // 227: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	124, // 228: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	124, // 229: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	124, // 230: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	124, // 231: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	17,  // 232: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	19,  // 233: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	124, // 234: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	124, // 235: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	124, // 236: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	42,  // 237: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	88,  // 238: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	91,  // 239: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	126, // 240: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	126, // 241: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	53,  // 242: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	55,  // 243: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	56,  // 244: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	135, // 245: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	59,  // 246: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	126, // 247: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	126, // 248: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	126, // 249: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	126, // 250: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	4,   // 251: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	17,  // 252: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	126, // 253: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	126, // 254: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	126, // 255: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	126, // 256: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	126, // 257: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	126, // 258: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	47,  // 259: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	42,  // 260: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	94,  // 261: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	152, // 262: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	147, // 263: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	96,  // 264: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	126, // 265: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	124, // 266: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	148, // 267: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	136, // 268: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	136, // 269: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	67,  // 270: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	136, // 271: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	4,   // 272: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	136, // 273: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	136, // 274: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	136, // 275: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	138, // 276: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	71,  // 277: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	125, // 278: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	125, // 279: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	78,  // 280: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	125, // 281: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	4,   // 282: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	141, // 283: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	141, // 284: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	75,  // 285: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	141, // 286: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	4,   // 287: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	81,  // 288: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	81,  // 289: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	4,   // 290: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	142, // 291: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	83,  // 292: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	4,   // 293: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	85,  // 294: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	207, // [207:295] is the sub-list for method output_type
-	119, // [119:207] is the sub-list for method input_type
+	151, // 172: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	5,   // 173: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	93,  // 174: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	99,  // 175: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	100, // 176: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	95,  // 177: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	97,  // 178: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	97,  // 179: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	98,  // 180: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	63,  // 181: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	5,   // 182: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	66,  // 183: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	68,  // 184: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	69,  // 185: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	64,  // 186: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	65,  // 187: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	40,  // 188: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	5,   // 189: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	70,  // 190: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	72,  // 191: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	5,   // 192: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	77,  // 193: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	79,  // 194: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	5,   // 195: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	73,  // 196: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	5,   // 197: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	74,  // 198: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	76,  // 199: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	5,   // 200: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	80,  // 201: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	152, // 202: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	80,  // 203: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	5,   // 204: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	82,  // 205: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	5,   // 206: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	84,  // 207: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	117, // 208: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	117, // 209: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	8,   // 210: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	117, // 211: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	4,   // 212: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	117, // 213: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	117, // 214: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	117, // 215: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	117, // 216: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	32,  // 217: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	32,  // 218: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	124, // 219: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	124, // 220: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	23,  // 221: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	124, // 222: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	27,  // 223: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	4,   // 224: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	124, // 225: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	124, // 226: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	124, // 227: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	124, // 228: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	124, // 229: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	124, // 230: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	124, // 231: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	124, // 232: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	17,  // 233: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	19,  // 234: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	124, // 235: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	124, // 236: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	124, // 237: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	42,  // 238: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	88,  // 239: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	91,  // 240: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	126, // 241: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	126, // 242: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	53,  // 243: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	55,  // 244: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	56,  // 245: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	135, // 246: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	59,  // 247: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	126, // 248: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	126, // 249: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	126, // 250: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	126, // 251: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	4,   // 252: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	17,  // 253: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	126, // 254: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	126, // 255: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	126, // 256: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	126, // 257: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	126, // 258: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	126, // 259: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	47,  // 260: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	153, // 261: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	42,  // 262: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	94,  // 263: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	154, // 264: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	147, // 265: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	96,  // 266: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	126, // 267: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	124, // 268: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	148, // 269: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	136, // 270: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	136, // 271: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	67,  // 272: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	136, // 273: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	4,   // 274: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	136, // 275: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	136, // 276: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	136, // 277: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	138, // 278: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	71,  // 279: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	125, // 280: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	125, // 281: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	78,  // 282: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	125, // 283: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	4,   // 284: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	141, // 285: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	141, // 286: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	75,  // 287: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	141, // 288: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	4,   // 289: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	81,  // 290: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	81,  // 291: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	4,   // 292: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	142, // 293: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	83,  // 294: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	4,   // 295: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	85,  // 296: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	208, // [208:297] is the sub-list for method output_type
+	119, // [119:208] is the sub-list for method input_type
 	119, // [119:119] is the sub-list for extension type_name
 	119, // [119:119] is the sub-list for extension extendee
 	0,   // [0:119] is the sub-list for field type_name

@@ -2117,7 +2117,9 @@ type Share struct {
 	// When a complete copy of it was last removed, if ever.
 	CopyRemovedAt *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=copy_removed_at,json=copyRemovedAt,proto3" json:"copy_removed_at,omitempty"`
 	// The steps that ReplicateDataset has yet to take, until the share gets a second replica. Operators only.
-	WantedCopy    *WantedCopy `protobuf:"bytes,420,opt,name=wanted_copy,json=wantedCopy,proto3" json:"wanted_copy,omitempty"`
+	WantedCopy *WantedCopy `protobuf:"bytes,420,opt,name=wanted_copy,json=wantedCopy,proto3" json:"wanted_copy,omitempty"`
+	// Stored only, oldest first: the stays of a member that was renamed, or those of a group's latest former members.
+	Stays         []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2533,6 +2535,13 @@ func (x *Share) GetCopyRemovedAt() *timestamppb.Timestamp {
 func (x *Share) GetWantedCopy() *WantedCopy {
 	if x != nil {
 		return x.WantedCopy
+	}
+	return nil
+}
+
+func (x *Share) GetStays() []*MemberStay {
+	if x != nil {
+		return x.Stays
 	}
 	return nil
 }
@@ -6397,9 +6406,14 @@ type ManageFinding struct {
 	// The dataset, or its tree, has obstacles that a backup would not have.
 	FitsBackup bool `protobuf:"varint,431,opt,name=fits_backup,json=fitsBackup,proto3" json:"fits_backup,omitempty"`
 	// For a backup: the volumes among its datasets.
-	VolumeCount   int32 `protobuf:"varint,432,opt,name=volume_count,json=volumeCount,proto3" json:"volume_count,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	VolumeCount int32 `protobuf:"varint,432,opt,name=volume_count,json=volumeCount,proto3" json:"volume_count,omitempty"`
+	// For the backup of a whole pool, and for such a copy that the cluster does not know: the 1,024 lowest GUIDs of the
+	// snapshots below it.
+	MemberGuids []uint64 `protobuf:"fixed64,450,rep,packed,name=member_guids,json=memberGuids,proto3" json:"member_guids,omitempty"`
+	// The snapshots of the dataset, or of its tree, that a new copy would not get.
+	UnsentSnapshots int32 `protobuf:"varint,451,opt,name=unsent_snapshots,json=unsentSnapshots,proto3" json:"unsent_snapshots,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
@@ -6624,6 +6638,20 @@ func (x *ManageFinding) GetFitsBackup() bool {
 func (x *ManageFinding) GetVolumeCount() int32 {
 	if x != nil {
 		return x.VolumeCount
+	}
+	return 0
+}
+
+func (x *ManageFinding) GetMemberGuids() []uint64 {
+	if x != nil {
+		return x.MemberGuids
+	}
+	return nil
+}
+
+func (x *ManageFinding) GetUnsentSnapshots() int32 {
+	if x != nil {
+		return x.UnsentSnapshots
 	}
 	return 0
 }
@@ -10814,6 +10842,239 @@ func (x *RecordedDataset) GetProperties() map[string]string {
 	return nil
 }
 
+// The time during which a dataset had one name in the tree of a group. It ends with the dataset's next stay.
+type MemberStay struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id of its share, or the last 12 characters of that.
+	Member string `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
+	// As Share.member_name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Both count from 1970. until_seconds is 0 unless the dataset has left the tree.
+	FromSeconds   int64 `protobuf:"varint,3,opt,name=from_seconds,json=fromSeconds,proto3" json:"from_seconds,omitempty"`
+	UntilSeconds  int64 `protobuf:"varint,4,opt,name=until_seconds,json=untilSeconds,proto3" json:"until_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemberStay) Reset() {
+	*x = MemberStay{}
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemberStay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemberStay) ProtoMessage() {}
+
+func (x *MemberStay) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemberStay.ProtoReflect.Descriptor instead.
+func (*MemberStay) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *MemberStay) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
+func (x *MemberStay) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MemberStay) GetFromSeconds() int64 {
+	if x != nil {
+		return x.FromSeconds
+	}
+	return 0
+}
+
+func (x *MemberStay) GetUntilSeconds() int64 {
+	if x != nil {
+		return x.UntilSeconds
+	}
+	return 0
+}
+
+type CheckRecoveryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The receiving host, as HOST or HOST#POOL.
+	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	// RecoveredShare.dataset.
+	Dataset string `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// Datasets at or below it.
+	Expected      []*ExpectedState `protobuf:"bytes,3,rep,name=expected,proto3" json:"expected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRecoveryRequest) Reset() {
+	*x = CheckRecoveryRequest{}
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRecoveryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRecoveryRequest) ProtoMessage() {}
+
+func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRecoveryRequest.ProtoReflect.Descriptor instead.
+func (*CheckRecoveryRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *CheckRecoveryRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *CheckRecoveryRequest) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *CheckRecoveryRequest) GetExpected() []*ExpectedState {
+	if x != nil {
+		return x.Expected
+	}
+	return nil
+}
+
+type ExpectedState struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// Without a GUID, any state of that time or a later one will do.
+	State         *RecoveryGoal `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpectedState) Reset() {
+	*x = ExpectedState{}
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpectedState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpectedState) ProtoMessage() {}
+
+func (x *ExpectedState) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpectedState.ProtoReflect.Descriptor instead.
+func (*ExpectedState) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *ExpectedState) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *ExpectedState) GetState() *RecoveryGoal {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+type CheckRecoveryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The datasets that do not exist, or lack their state.
+	Missing       []string `protobuf:"bytes,1,rep,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRecoveryResponse) Reset() {
+	*x = CheckRecoveryResponse{}
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRecoveryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRecoveryResponse) ProtoMessage() {}
+
+func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRecoveryResponse.ProtoReflect.Descriptor instead.
+func (*CheckRecoveryResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *CheckRecoveryResponse) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -10837,7 +11098,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xda\x13\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x14\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -10904,7 +11165,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\amembers\x18\xcd\x02 \x01(\x05R\amembers\x12C\n" +
 	"\x0fcopy_removed_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rcopyRemovedAt\x125\n" +
 	"\vwanted_copy\x18\xa4\x03 \x01(\v2\x13.tarn.v1.WantedCopyR\n" +
-	"wantedCopy\x1a;\n" +
+	"wantedCopy\x12*\n" +
+	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -11300,7 +11562,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xf0\a\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xc0\b\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -11335,7 +11597,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tencrypted\x18\xae\x03 \x01(\bR\tencrypted\x12 \n" +
 	"\vfits_backup\x18\xaf\x03 \x01(\bR\n" +
 	"fitsBackup\x12\"\n" +
-	"\fvolume_count\x18\xb0\x03 \x01(\x05R\vvolumeCountB\x15\n" +
+	"\fvolume_count\x18\xb0\x03 \x01(\x05R\vvolumeCount\x12\"\n" +
+	"\fmember_guids\x18\xc2\x03 \x03(\x06R\vmemberGuids\x12*\n" +
+	"\x10unsent_snapshots\x18\xc3\x03 \x01(\x05R\x0funsentSnapshotsB\x15\n" +
 	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -11809,7 +12073,22 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xf9\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x80\x01\n" +
+	"\n" +
+	"MemberStay\x12\x16\n" +
+	"\x06member\x18\x01 \x01(\tR\x06member\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
+	"\ffrom_seconds\x18\x03 \x01(\x03R\vfromSeconds\x12#\n" +
+	"\runtil_seconds\x18\x04 \x01(\x03R\funtilSeconds\"x\n" +
+	"\x14CheckRecoveryRequest\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
+	"\adataset\x18\x02 \x01(\tR\adataset\x122\n" +
+	"\bexpected\x18\x03 \x03(\v2\x16.tarn.v1.ExpectedStateR\bexpected\"V\n" +
+	"\rExpectedState\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12+\n" +
+	"\x05state\x18\x02 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x05state\"1\n" +
+	"\x15CheckRecoveryResponse\x12\x18\n" +
+	"\amissing\x18\x01 \x03(\tR\amissing*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -12056,7 +12335,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -12167,39 +12446,43 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*CopyLabel)(nil),             // 106: tarn.v1.CopyLabel
 	(*HeldOrder)(nil),             // 107: tarn.v1.HeldOrder
 	(*RecordedDataset)(nil),       // 108: tarn.v1.RecordedDataset
-	nil,                           // 109: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 110: tarn.v1.Share.MetadataEntry
-	nil,                           // 111: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 112: tarn.v1.Replica.MetadataEntry
-	nil,                           // 113: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 114: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 115: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 116: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 117: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 118: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 119: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 120: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 121: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 122: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 123: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 124: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 125: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 126: tarn.v1.PlannedMove
+	(*MemberStay)(nil),            // 109: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 110: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 111: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 112: tarn.v1.CheckRecoveryResponse
+	nil,                           // 113: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 114: tarn.v1.Share.MetadataEntry
+	nil,                           // 115: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 116: tarn.v1.Replica.MetadataEntry
+	nil,                           // 117: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 118: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 119: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 120: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 121: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 122: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 123: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 124: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 125: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 126: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 127: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 128: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 129: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 130: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	109, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	124, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	124, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	113, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	128, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	128, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	110, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	125, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	124, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	124, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	114, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	129, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	128, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	128, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	40,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	111, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	115, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	48,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	124, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	128, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	67,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -12210,196 +12493,199 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	32,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	95,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	98,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	124, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	128, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	31,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	33,  // 25: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 26: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	124, // 27: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	36,  // 28: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	51,  // 29: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	124, // 30: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	37,  // 31: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	124, // 32: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 33: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 34: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 35: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	124, // 36: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 37: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 38: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 39: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	46,  // 40: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	47,  // 41: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	124, // 42: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	45,  // 43: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	43,  // 44: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	42,  // 45: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	124, // 46: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	41,  // 47: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	44,  // 48: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	25,  // 49: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	105, // 50: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	124, // 51: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	62,  // 52: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	124, // 53: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	124, // 54: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	124, // 55: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	46,  // 56: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	42,  // 57: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 58: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	124, // 59: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 60: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 61: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 62: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	124, // 63: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	124, // 64: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	125, // 65: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	124, // 66: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	125, // 67: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	49,  // 68: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	124, // 69: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	124, // 70: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	47,  // 71: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	61,  // 72: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 73: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 74: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	124, // 75: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	124, // 76: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	124, // 77: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	112, // 78: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	67,  // 79: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	72,  // 80: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	124, // 81: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	55,  // 82: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	61,  // 83: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	53,  // 84: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	94,  // 85: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	124, // 86: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	52,  // 87: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	103, // 88: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	51,  // 89: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	124, // 90: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 91: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 92: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	124, // 93: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	124, // 94: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	125, // 95: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	54,  // 96: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 97: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	124, // 98: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	55,  // 99: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 100: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	36,  // 101: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	101, // 102: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	125, // 103: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	125, // 104: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 105: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	124, // 106: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	57,  // 107: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	124, // 108: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	125, // 109: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	125, // 110: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	124, // 111: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 112: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	124, // 113: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	58,  // 114: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	124, // 115: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	59,  // 116: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	124, // 117: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	124, // 118: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	62,  // 119: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 120: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	124, // 121: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	61,  // 122: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	64,  // 123: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	124, // 124: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	124, // 125: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	100, // 126: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	124, // 127: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	124, // 128: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	124, // 129: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 130: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	113, // 131: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	124, // 132: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	124, // 133: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	124, // 134: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 135: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 136: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 137: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	124, // 138: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	124, // 139: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 140: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	114, // 141: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	124, // 142: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	124, // 143: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 144: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	115, // 145: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	124, // 146: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	77,  // 147: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 148: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 149: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 150: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	124, // 151: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	124, // 152: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	116, // 153: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	62,  // 154: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	124, // 155: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 156: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	124, // 157: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	73,  // 158: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	124, // 159: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	76,  // 160: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	75,  // 161: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	126, // 162: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	2,   // 163: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	117, // 164: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	124, // 165: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	118, // 166: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	124, // 167: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	124, // 168: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	125, // 169: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	125, // 170: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 171: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	125, // 172: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	47,  // 173: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	87,  // 174: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	119, // 175: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	124, // 176: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	124, // 177: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	124, // 178: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	124, // 179: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 180: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	124, // 181: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	124, // 182: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	124, // 183: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 184: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	96,  // 185: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 186: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	124, // 187: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 188: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	47,  // 189: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 190: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 191: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	124, // 192: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	99,  // 193: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	120, // 194: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	102, // 195: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	121, // 196: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	99,  // 197: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	101, // 198: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	125, // 199: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	124, // 200: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	104, // 201: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	124, // 202: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	98,  // 203: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	122, // 204: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 205: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	124, // 206: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	123, // 207: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	208, // [208:208] is the sub-list for method output_type
-	208, // [208:208] is the sub-list for method input_type
-	208, // [208:208] is the sub-list for extension type_name
-	208, // [208:208] is the sub-list for extension extendee
-	0,   // [0:208] is the sub-list for field type_name
+	109, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	33,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	128, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	36,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	51,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	128, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	37,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	128, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	128, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	46,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	47,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	128, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	45,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	43,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	42,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	128, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	41,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	44,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	105, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	128, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	62,  // 53: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	128, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	128, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	128, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	46,  // 57: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	42,  // 58: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 59: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	128, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 61: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 62: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	22,  // 63: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	128, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	128, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	129, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	128, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	129, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	49,  // 69: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	128, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	128, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	47,  // 72: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	61,  // 73: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 74: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 75: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	128, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	128, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	128, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	116, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	67,  // 80: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	72,  // 81: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	128, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	55,  // 83: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	61,  // 84: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	53,  // 85: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	94,  // 86: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	128, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	52,  // 88: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	103, // 89: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	51,  // 90: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	128, // 91: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 92: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 93: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	128, // 94: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	128, // 95: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	129, // 96: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	54,  // 97: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 98: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	128, // 99: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	55,  // 100: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 101: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	36,  // 102: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	101, // 103: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	129, // 104: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	129, // 105: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 106: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	128, // 107: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	57,  // 108: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	128, // 109: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	129, // 110: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	129, // 111: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	128, // 112: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 113: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	128, // 114: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	58,  // 115: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	128, // 116: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	59,  // 117: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	128, // 118: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	128, // 119: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	62,  // 120: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 121: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	128, // 122: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	61,  // 123: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	64,  // 124: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	128, // 125: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	128, // 126: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	100, // 127: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	128, // 128: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	128, // 129: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	128, // 130: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 131: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	117, // 132: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	128, // 133: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	128, // 134: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	128, // 135: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 136: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 137: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 138: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	128, // 139: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	128, // 140: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 141: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	118, // 142: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	128, // 143: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	128, // 144: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 145: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	119, // 146: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	128, // 147: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	77,  // 148: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 149: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 150: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 151: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	128, // 152: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	128, // 153: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	120, // 154: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	62,  // 155: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	128, // 156: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 157: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	128, // 158: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	73,  // 159: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	128, // 160: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	76,  // 161: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	75,  // 162: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	130, // 163: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	2,   // 164: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	121, // 165: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	128, // 166: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	122, // 167: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	128, // 168: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	128, // 169: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	129, // 170: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	129, // 171: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 172: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	129, // 173: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	47,  // 174: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	87,  // 175: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	123, // 176: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	128, // 177: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	128, // 178: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	128, // 179: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	128, // 180: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 181: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	128, // 182: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	128, // 183: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	128, // 184: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 185: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	96,  // 186: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 187: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	128, // 188: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 189: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	47,  // 190: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 191: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 192: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	128, // 193: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	99,  // 194: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	124, // 195: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	102, // 196: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	125, // 197: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	99,  // 198: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	101, // 199: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	129, // 200: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	128, // 201: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	104, // 202: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	128, // 203: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	98,  // 204: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	126, // 205: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 206: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	128, // 207: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	127, // 208: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	111, // 209: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	105, // 210: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	211, // [211:211] is the sub-list for method output_type
+	211, // [211:211] is the sub-list for method input_type
+	211, // [211:211] is the sub-list for extension type_name
+	211, // [211:211] is the sub-list for extension extendee
+	0,   // [0:211] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -12416,7 +12702,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   95,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -204,6 +204,9 @@ const (
 	// ReplicaServiceRecoverSharesProcedure is the fully-qualified name of the ReplicaService's
 	// RecoverShares RPC.
 	ReplicaServiceRecoverSharesProcedure = "/tarn.v1.ReplicaService/RecoverShares"
+	// ReplicaServiceCheckRecoveryProcedure is the fully-qualified name of the ReplicaService's
+	// CheckRecovery RPC.
+	ReplicaServiceCheckRecoveryProcedure = "/tarn.v1.ReplicaService/CheckRecovery"
 	// ReplicaServiceListReplicaExportLocationsProcedure is the fully-qualified name of the
 	// ReplicaService's ListReplicaExportLocations RPC.
 	ReplicaServiceListReplicaExportLocationsProcedure = "/tarn.v1.ReplicaService/ListReplicaExportLocations"
@@ -1495,6 +1498,8 @@ type ReplicaServiceClient interface {
 	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
 	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
 	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
+	// Compares the datasets of a host with the rows of a recovery that has ended.
+	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
@@ -1646,6 +1651,12 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(replicaServiceMethods.ByName("RecoverShares")),
 			connect.WithClientOptions(opts...),
 		),
+		checkRecovery: connect.NewClient[v1.CheckRecoveryRequest, v1.CheckRecoveryResponse](
+			httpClient,
+			baseURL+ReplicaServiceCheckRecoveryProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("CheckRecovery")),
+			connect.WithClientOptions(opts...),
+		),
 		listReplicaExportLocations: connect.NewClient[v1.GetRequest, v1.ListExportLocationsResponse](
 			httpClient,
 			baseURL+ReplicaServiceListReplicaExportLocationsProcedure,
@@ -1719,6 +1730,7 @@ type replicaServiceClient struct {
 	setReplicaOffsite          *connect.Client[v1.SetReplicaOffsiteRequest, v1.Replica]
 	recoverReplica             *connect.Client[v1.RecoverReplicaRequest, v1.Replica]
 	recoverShares              *connect.Client[v1.RecoverSharesRequest, v1.Recovery]
+	checkRecovery              *connect.Client[v1.CheckRecoveryRequest, v1.CheckRecoveryResponse]
 	listReplicaExportLocations *connect.Client[v1.GetRequest, v1.ListExportLocationsResponse]
 	listDivergentCopies        *connect.Client[v1.ListDivergentCopiesRequest, v1.ListDivergentCopiesResponse]
 	getDivergentCopy           *connect.Client[v1.GetDivergentCopyRequest, v1.DivergentDetail]
@@ -1909,6 +1921,15 @@ func (c *replicaServiceClient) RecoverShares(ctx context.Context, req *v1.Recove
 	return nil, err
 }
 
+// CheckRecovery calls tarn.v1.ReplicaService.CheckRecovery.
+func (c *replicaServiceClient) CheckRecovery(ctx context.Context, req *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error) {
+	response, err := c.checkRecovery.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ListReplicaExportLocations calls tarn.v1.ReplicaService.ListReplicaExportLocations.
 func (c *replicaServiceClient) ListReplicaExportLocations(ctx context.Context, req *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {
 	response, err := c.listReplicaExportLocations.CallUnary(ctx, connect.NewRequest(req))
@@ -2028,6 +2049,8 @@ type ReplicaServiceHandler interface {
 	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
 	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
 	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
+	// Compares the datasets of a host with the rows of a recovery that has ended.
+	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
@@ -2175,6 +2198,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		connect.WithSchema(replicaServiceMethods.ByName("RecoverShares")),
 		connect.WithHandlerOptions(opts...),
 	)
+	replicaServiceCheckRecoveryHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceCheckRecoveryProcedure,
+		svc.CheckRecovery,
+		connect.WithSchema(replicaServiceMethods.ByName("CheckRecovery")),
+		connect.WithHandlerOptions(opts...),
+	)
 	replicaServiceListReplicaExportLocationsHandler := connect.NewUnaryHandlerSimple(
 		ReplicaServiceListReplicaExportLocationsProcedure,
 		svc.ListReplicaExportLocations,
@@ -2265,6 +2294,8 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceRecoverReplicaHandler.ServeHTTP(w, r)
 		case ReplicaServiceRecoverSharesProcedure:
 			replicaServiceRecoverSharesHandler.ServeHTTP(w, r)
+		case ReplicaServiceCheckRecoveryProcedure:
+			replicaServiceCheckRecoveryHandler.ServeHTTP(w, r)
 		case ReplicaServiceListReplicaExportLocationsProcedure:
 			replicaServiceListReplicaExportLocationsHandler.ServeHTTP(w, r)
 		case ReplicaServiceListDivergentCopiesProcedure:
@@ -2368,6 +2399,10 @@ func (UnimplementedReplicaServiceHandler) RecoverReplica(context.Context, *v1.Re
 
 func (UnimplementedReplicaServiceHandler) RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.RecoverShares is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.CheckRecovery is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {
