@@ -134,7 +134,7 @@ func uncopiedMembers(group *tarnv1.Assignment, all []*tarnv1.Assignment) (stays 
 		}
 	}
 	slices.SortStableFunc(stays, func(a, b asof.Stay) int { return cmp.Compare(a.ID, b.ID) })
-	return stays
+	return stays.Abridged()
 }
 
 // inputOf returns the input for a survey of a group, and a text that changes with its members.

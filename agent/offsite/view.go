@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"tarn/agent/naming"
 	"tarn/agent/properties"
@@ -51,9 +50,6 @@ func Members(all []Copy, top Copy, q asof.Query) (views []View, missing []string
 	var copies []asof.Copy
 	var journal asof.Journal
 	for _, c := range all {
-		if !top.Left.IsZero() && !c.Left.Before(top.Left) { // it was given up together with top
-			c.Left = time.Time{}
-		}
 		copies = append(copies, asof.Copy{ID: asof.ID(c.ShareID), Name: path.Join("/", c.Label.GetMemberName()), States: naming.States(c.States, ""), Left: c.Left})
 		journal = append(journal, c.journal()...)
 	}

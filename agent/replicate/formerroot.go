@@ -1,10 +1,13 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"path"
 	"strings"
 
+	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
@@ -27,8 +30,12 @@ func (s *state) isFormerRoot(aside zfs.Dataset) bool {
 func (w *Worker) takeFormerRoot(ctx context.Context) error {
 	e, name := w.cfg.Engine, w.s.f.formerRoot
 	versions, err := e.Versions(ctx, name)
-	if err != nil {
+	tree, unlisted := e.Datasets(ctx, name)
+	if err = cmp.Or(err, unlisted); err != nil {
 		return err
+	}
+	if len(tree) > 1 {
+		return fmt.Errorf("%w: it waits until the new root has taken %s back", home.ErrWaits, tree[1].Name)
 	}
 	if err := zfs.Ignore(e.Release(ctx, naming.HoldDivergent, zfs.History(versions).Newest().FullName()), zfs.ErrNotExist); err != nil {
 		return err

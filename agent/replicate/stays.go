@@ -27,6 +27,8 @@ func (s *state) staysMark(d zfs.Dataset) string {
 		stays = stays.After(old)
 	} else if s.following() && s.uncopiedMembers != nil {
 		stays = slices.Insert(stays, len(stays)-1, *s.uncopiedMembers...)
+	} else if s.following() && before != "" { // the agent has just started
+		return ""
 	}
 	if text := stays.Text(s.a.GetGroupId()); text != before {
 		return text

@@ -89,6 +89,7 @@ func (item *Item) summarize(newest bool) {
 			item.Earliest = at
 		}
 		row := &tarnv1.RecoveredDataset{Name: item.names[c].full, State: cmp.Or(c.GetAtTime(), &tarnv1.RecoveryGoal{TakenAt: c.GetNewestAt()}), UsedBytes: c.GetUsedBytes()}
+		row.PutAside = c.GetDivergent()
 		if item.Rows = append(item.Rows, row); item.GetDataset() != "" && !c.GetLabel().GetTree().GetContainer() {
 			row.Dataset = path.Join(item.GetDataset(), item.labelOf(c).GetMemberName())
 		}

@@ -337,9 +337,9 @@ func (s *site) check(top dataset, req *tarnv1.RecoverSharesRequest) {
 		there := d.destroyed == 0
 		if at := req.GetAt().AsTime(); req.GetAt() != nil {
 			if req.GetConsistent() {
-				at = items[0].GetMoment().AsTime().Add(-time.Second)
+				at = items[0].GetMoment().AsTime()
 			}
-			there = !hour(d.states[0]).AsTime().After(at) && (there || hour(d.destroyed).AsTime().After(at))
+			there = (hour(d.states[0]).AsTime().Before(at) || d.stateFor(req) >= 0) && (there || hour(d.destroyed).AsTime().After(at))
 		}
 		// A dataset that shares the fate of its top comes with any state that fits.
 		there = there || d.destroyed == top.destroyed && (req.GetAt() == nil || d.stateFor(req) >= 0)

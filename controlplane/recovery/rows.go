@@ -55,9 +55,6 @@ func (r *planner) account(item *Item, named []*tarnv1.StoredCopy) bool {
 			q = then
 		}
 	}
-	if left := cmp.Or(t.journal.Last(q.ID).Until, t.copies[0].Left); q.ID != "" && !left.IsZero() && !left.After(q.At) {
-		t.rewind(left)
-	}
 	item.copies, item.names = nil, map[*tarnv1.StoredCopy]memberName{}
 	for _, row := range asof.Rows(t.copies, t.journal, q) {
 		name := memberName{t.name + strings.TrimSuffix(row.Name, "/"), strings.TrimPrefix(strings.TrimPrefix(row.Name, q.Name), "/")}
@@ -82,22 +79,6 @@ func (r *planner) askedTime() time.Time {
 	return r.Request.GetAt().AsTime()
 }
 
-// together is the time within which the members of a destroyed branch leave their tree.
-const together = 10 * time.Minute
-
-// rewind keeps only the datasets that left at about a time, as if they had stayed. So a destroyed branch comes back whole.
-func (t *tree) rewind(left time.Time) {
-	for i, c := range t.copies {
-		if t.copies[i].Left = left; cmp.Or(t.journal.Last(c.ID).Until, c.Left).Sub(left).Abs() < together {
-			t.copies[i].Left = time.Time{}
-		}
-	}
-	t.journal = slices.DeleteFunc(t.journal, func(s asof.Stay) bool { return !s.Until.Equal(left) })
-	for i := range t.journal {
-		t.journal[i].Until = time.Time{}
-	}
-}
-
 // treeOf returns the copy of an item's root, and after it those of its tree on the same pool.
 func (r *planner) treeOf(item *Item, named []*tarnv1.StoredCopy) *tree {
 	root := item.Root()
@@ -116,6 +97,8 @@ func (r *planner) treeOf(item *Item, named []*tarnv1.StoredCopy) *tree {
 			r.add(t, c, "/"+c.GetLabel().GetMemberName())
 		case nameBelow(c, root) != "" && groupOf(c) == groupOf(root):
 			r.add(t, c, path.Join(own, nameBelow(c, root)))
+		case isFormerMember(c) && asof.Within(c.GetFormerDataset(), root.GetDataset()): // the tree was another group then
+			r.add(t, c, path.Join(own, strings.TrimPrefix(c.GetFormerDataset(), root.GetDataset())))
 		}
 	}
 	if group, known := r.View.Share(groupOf(root)); known {
@@ -134,18 +117,11 @@ func (r *planner) treeOf(item *Item, named []*tarnv1.StoredCopy) *tree {
 func (r *planner) mayCome(item *Item, c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) bool {
 	switch s, _ := r.View.Share(c.GetShareId()); {
 	case c.GetDivergent():
-		return item.fresh && (isFormerMember(c) || r.Request.GetAt() != nil && r.wasServed(c))
+		return item.fresh && (isFormerMember(c) || r.Request.GetAt() != nil && asof.WasServed(c.GetDivergentReason()) && r.askedTime().Before(c.GetDivergentAt().AsTime()))
 	case item.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN: // its members are settled
 		return s.GetGroupId() == item.Root().GetShareId()
 	}
 	return item.fresh || r.isHeld(c, item.Root(), named)
-}
-
-// wasServed reports whether a divergent copy has states that were undone, and that cannot pass for the share's newest.
-func (r *planner) wasServed(c *tarnv1.StoredCopy) bool {
-	return asof.WasServed(c.GetDivergentReason()) && slices.ContainsFunc(r.copies, func(next *tarnv1.StoredCopy) bool {
-		return next.GetShareId() == c.GetShareId() && poolOfCopy(next) == poolOfCopy(c) && next.GetNewestAt().AsTime().After(c.GetNewestAt().AsTime())
-	})
 }
 
 // isHeld reports whether a copy comes back with root even if home has given it up, which may have been an intruder's work.
@@ -162,7 +138,7 @@ func (r *planner) keepHeld(t *tree, named []*tarnv1.StoredCopy) {
 		case c.GetLeftAt() == nil || c.GetDivergent() || isFormerMember(root):
 		case r.Request.GetAt() == nil && r.isHeld(c, root, named):
 			t.copies[i].Left, held[t.copies[i].ID] = time.Time{}, true
-		case root.GetLeftAt() != nil && root.GetLeftAt().AsTime().Sub(t.copies[i].Left) < together:
+		case root.GetLeftAt() != nil && root.GetLeftAt().AsTime().Sub(t.copies[i].Left) < asof.Together:
 			t.copies[i].Left = time.Time{}
 		}
 	}

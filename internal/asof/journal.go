@@ -63,7 +63,27 @@ func (j Journal) last() Stay {
 
 // Last returns the last stay of a dataset, or the zero value.
 func (j Journal) Last(id string) Stay {
-	return slices.DeleteFunc(slices.Clone(j), func(s Stay) bool { return s.ID != id }).sorted().last()
+	var own Journal
+	for _, s := range j {
+		if s.ID == id {
+			own = append(own, s)
+		}
+	}
+	return own.sorted().last()
+}
+
+// more is the ID of a stay that stands for further members without a copy, anywhere in the tree.
+const more = "more"
+
+// Abridged returns the stays of members without a copy, or, if they fill half a property, a few and one for the rest.
+func (j Journal) Abridged() Journal {
+	size := 0
+	for i, s := range j {
+		if size += len(Journal{s}.Text("")); size > maxText/2 {
+			return append(j[:i:i], Stay{ID: more, Name: "/..." + more, From: j[i:].sorted()[0].From})
+		}
+	}
+	return j
 }
 
 // After returns the stays j of one member, behind the earlier ones among old if those lead up to them. A cluster that was

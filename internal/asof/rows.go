@@ -5,6 +5,7 @@ package asof
 import (
 	"cmp"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,8 @@ type State struct {
 	Time time.Time
 	// Marked means that `tarn mark` has taken it, and Named that the user has asked for it by its name.
 	Marked, Named bool
+	// Aside is when it was put aside, as by a revert, or zero. It stands for no later time.
+	Aside time.Time
 }
 
 // Copy has states of one dataset.
@@ -41,7 +44,8 @@ type Copy struct {
 type Query struct {
 	// Name may also be a path inside a dataset. If no dataset had the name at that time, it means the one that has it now.
 	Name string
-	// ID, if set, is the dataset that Name means, whichever had the name at that time.
+	// ID, if set, is the dataset that Name means, whichever had the name at that time. If it had left by then, the
+	// rows are those of its branch as it left.
 	ID string
 	At time.Time
 	// Consistent asks for marked states only, and for the tree as it was at the newest of them.
@@ -75,8 +79,8 @@ type Row struct {
 	// Copy is an index of the copies, and State one of that copy's States. Each is -1 if there is none.
 	Copy, State int
 
-	// since is when the dataset got the name, or zero.
-	since time.Time
+	// claim ranks the datasets of one name: the last that had got it by then wins.
+	claim int64
 }
 
 // Within reports whether a name is top, or lies below it. It compares whole components.
@@ -88,7 +92,7 @@ func Within(name, top string) bool {
 func (q Query) Pick(states []State) int {
 	best := -1
 	for i, s := range states {
-		fits := s.Named || !s.Time.IsZero() && !s.Time.After(q.At) && (s.Marked || !q.Consistent)
+		fits := s.Named || !s.Time.IsZero() && !s.Time.After(q.At) && (s.Marked || !q.Consistent) && (s.Aside.IsZero() || q.At.Before(s.Aside))
 		if fits && (best < 0 || !states[best].beats(s)) {
 			best = i
 		}
@@ -104,10 +108,11 @@ func (s State) beats(other State) bool {
 // Parents come first.
 func Rows(copies []Copy, journal Journal, q Query) []Row {
 	t := newTree(copies, journal)
+	t.rewind(q)
 	if !q.Consistent {
 		return t.rows(q)
 	}
-	for _, at := range marksUntil(copies, q.At) {
+	for _, at := range t.marks(q) {
 		rows := t.rows(Query{q.Name, q.ID, at, true})
 		if slices.ContainsFunc(rows, func(r Row) bool { return r.Outcome == Found && copies[r.Copy].States[r.State].Time.Equal(at) }) {
 			return rows
@@ -116,12 +121,17 @@ func Rows(copies []Copy, journal Journal, q Query) []Row {
 	return t.rows(q)
 }
 
-// marksUntil returns the times of the marked states up to a time, newest first.
-func marksUntil(copies []Copy, until time.Time) (times []time.Time) {
-	for _, c := range copies {
-		for _, s := range c.States {
-			if s.Marked && !s.Time.After(until) {
-				times = append(times, s.Time)
+// marks returns the times of the marked states that may fit a query, newest first.
+func (t tree) marks(q Query) (times []time.Time) {
+	for _, d := range t.datasets {
+		if moved := d.hasMoved(); !moved && !Within(d.Name, q.Name) && !Within(q.Name, d.Name) {
+			continue
+		}
+		for _, i := range d.copies {
+			for _, s := range t.copies[i].States {
+				if s.Marked && !s.Time.After(q.At) {
+					times = append(times, s.Time)
+				}
 			}
 		}
 	}
@@ -140,10 +150,15 @@ func (t tree) rows(q Query) (rows []Row) {
 			byName[row.Name] = row
 		}
 	}
+	var unnamed []Row
 	now, then := t.renamed(byName, q)
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		row := byName[name]
 		switch row.Name = now + strings.TrimPrefix(name, then); {
+		case row.ID == more:
+			if row.Outcome == NoCopy && Within(q.Name, path.Dir(name)) {
+				unnamed = []Row{{ID: more, Name: path.Join(q.Name, "perhaps-more"), Outcome: NoCopy, Copy: -1, State: -1}}
+			}
 		case !Within(name, then):
 		case Within(q.Name, row.Name) && row.Outcome != Later:
 			rows = []Row{row} // it replaces those above it
@@ -151,12 +166,15 @@ func (t tree) rows(q Query) (rows []Row) {
 			rows = append(rows, row)
 		}
 	}
+	if len(rows) > 0 && rows[0].Name == q.Name {
+		return append(rows, unnamed...)
+	}
 	return rows
 }
 
 // displaces reports whether r has a better claim to its name than other.
 func (r Row) displaces(other Row) bool {
-	return r.Outcome != Later && (other.Outcome == Later || cmp.Or(r.since.Compare(other.since), int(other.Outcome-r.Outcome)) > 0)
+	return r.Outcome != Later && (other.Outcome == Later || cmp.Or(cmp.Compare(r.claim, other.claim), int(other.Outcome-r.Outcome)) > 0)
 }
 
 // renamed returns the present and the former name of the dataset that the query means by its present name. Both are

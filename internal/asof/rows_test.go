@@ -181,3 +181,26 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestCasesThatLookRight(t *testing.T) {
+	var many Journal
+	for i := range 100 {
+		many = append(many, Stay{ID: fmt.Sprint(i), Name: fmt.Sprint("/b/", i), From: at(1)})
+	}
+	for want, c := range map[string]struct {
+		copies  []Copy
+		journal Journal
+		id      string
+	}{
+		"/a=old@2":      {copies: []Copy{{ID: "imported", Name: "/a", States: states(3)}, {ID: "old", Name: "/a", States: states(2), Left: at(8)}}, journal: Journal{{ID: "imported", Name: "/a", From: at(9)}}},
+		"/a=reverted@1": {copies: []Copy{{ID: "reverted", Name: "/a", States: append(states(1), State{GUID: 2, Time: at(2), Aside: at(3)})}}},
+		"/a=gone@1 /a/b=child@1": {
+			copies: []Copy{{ID: "gone", Name: "/a", States: states(1), Left: at(3)}, {ID: "child", Name: "/a/b", States: states(1), Left: at(2)}, {ID: "new", Name: "/a/c", States: states(4)}}, id: "gone",
+		},
+		"/a=a@1 /a/perhaps-more=more:no-copy": {copies: []Copy{{ID: "a", Name: "/a", States: states(1)}}, journal: many.Abridged()},
+	} {
+		if got := text(c.copies, Rows(c.copies, c.journal, Query{Name: "/a", ID: c.id, At: at(5)})); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}

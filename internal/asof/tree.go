@@ -2,6 +2,7 @@ package asof
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -45,6 +46,29 @@ func newTree(copies []Copy, journal Journal) tree {
 // left returns when the dataset left its tree, or zero. A copy that was away has seen that later than the journal.
 func (d *dataset) left() time.Time { return cmp.Or(d.stays.last().Until, d.Left) }
 
+// hasMoved reports whether the dataset has left its tree, or has had another name.
+func (d *dataset) hasMoved() bool {
+	return !d.left().IsZero() || slices.ContainsFunc(d.stays, func(s Stay) bool { return s.Name != d.stays[0].Name })
+}
+
+// Together is the time within which the members of a destroyed branch leave their tree.
+const Together = 10 * time.Minute
+
+// rewind keeps only the datasets that left with that of q.ID, as if they had stayed, if that was before the time of q.
+func (t *tree) rewind(q Query) {
+	i := slices.IndexFunc(t.datasets, func(d *dataset) bool { return d.ID == q.ID && !d.left().IsZero() && !d.left().After(q.At) })
+	if i < 0 {
+		return
+	}
+	left := t.datasets[i].left()
+	t.datasets = slices.DeleteFunc(t.datasets, func(d *dataset) bool { return d.left().Sub(left).Abs() >= Together })
+	for _, d := range t.datasets {
+		if d.Left = (time.Time{}); len(d.stays) > 0 {
+			d.stays[len(d.stays)-1].Until = time.Time{}
+		}
+	}
+}
+
 // stayAt returns the stay of a time. The first one also stands for all earlier times.
 func (d *dataset) stayAt(at time.Time) (stay Stay) {
 	for i, s := range d.stays {
@@ -71,7 +95,10 @@ func (t tree) existed(d *dataset, at time.Time) bool {
 
 func (t tree) rowOf(d *dataset, q Query) Row {
 	stay := d.stayAt(q.At)
-	row := Row{ID: d.ID, Name: stay.Name, Copy: -1, State: -1, since: stay.From}
+	row := Row{ID: d.ID, Name: stay.Name, Copy: -1, State: -1, claim: max(0, stay.From.Unix())}
+	if stay.From.After(q.At) { // it has brought older states along
+		row.claim = -1
+	}
 	for _, i := range d.copies {
 		state := q.Pick(t.copies[i].States)
 		if row.Copy < 0 || state >= 0 && (row.State < 0 || t.copies[i].States[state].beats(t.copies[row.Copy].States[row.State])) {

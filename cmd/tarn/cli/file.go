@@ -175,10 +175,10 @@ func (c *fileRestore) Run(ctx context.Context, a *app) error {
 		}
 		when := cmp.Or(c.At.name, stateText(m.Name, cmp.Or(done.AsOf, m.Time)))
 		for _, dir := range slices.Sorted(maps.Keys(done.States)) {
-			if s := done.States[dir]; len(done.States) == 1 {
+			if s := done.States[dir]; len(done.States) == 1 && s.Aside.IsZero() {
 				when = stateText(s.Name, s.Time)
 			} else if !a.Quiet {
-				fmt.Fprintf(a.stderr, "  %s  %s\n", stateText(s.Name, s.Time), fileWord(dir))
+				fmt.Fprintf(a.stderr, "  %s  %s\n", stateText(s.Name, s.Time), fileWord(dir)+asideText(!s.Aside.IsZero()))
 			}
 		}
 		if !t.Live() && done.Files > 0 {

@@ -24,14 +24,22 @@ func firstRow(s *tarnv1.RecoveredShare) *tarnv1.RecoveredDataset {
 
 // printRows prints the datasets of a group that come back.
 func printRows(w io.Writer, rows []*tarnv1.RecoveredDataset) {
-	if len(rows) < 2 {
+	if len(rows) < 2 && !slices.ContainsFunc(rows, (*tarnv1.RecoveredDataset).GetPutAside) {
 		return
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
-		fmt.Fprintf(table, "    %s\t%s\t%s\n", command.Printable(row.GetName()), localText(row.GetState().GetTakenAt()), bytesText(row.GetUsedBytes()))
+		fmt.Fprintf(table, "    %s\t%s\t%s\n", command.Printable(row.GetName()), localText(row.GetState().GetTakenAt()), bytesText(row.GetUsedBytes())+asideText(row.GetPutAside()))
 	}
 	_ = table.Flush() // the plan goes to the terminal
+}
+
+// asideText returns the remark on a state from a divergent copy.
+func asideText(aside bool) string {
+	if aside {
+		return "  (was put aside later)"
+	}
+	return ""
 }
 
 func runZFS(args ...string) (string, error) {

@@ -150,13 +150,16 @@ func (t *Tree) readStates(ctx context.Context, host *zfs.Host, f *fileSystem, se
 			f.unreadable = cmp.Or(f.unreadable, err)
 			continue
 		}
+		var aside time.Time
+		if d.Name != set[0].Name && leftAt(d).IsZero() {
+			aside, _ = time.Parse(time.RFC3339, d.Local(naming.MarkSince)) // zero unless it is divergent
+		}
 		for _, v := range snapshots {
-			undone := isDivergent(d) && d.Name != set[0].Name // such a state must not pass for the newest
-			if !undone && v.Creation.After(newest) {
+			if aside.IsZero() && v.Creation.After(newest) {
 				newest = v.Creation
 			}
-			if !seen[v.GUID] && (!undone || v.Creation.Before(newest)) {
-				f.states = append(f.states, &State{Name: v.Name, Time: v.Creation, exact: true,
+			if !seen[v.GUID] && (aside.IsZero() || v.Creation.Before(newest)) { // an undone state must not pass for the newest
+				f.states = append(f.states, &State{Name: v.Name, Time: v.Creation, Aside: aside, exact: true,
 					mount: func(ctx context.Context) (*os.File, error) { return t.mountSnapshot(ctx, host, d, v) }})
 			}
 			seen[v.GUID] = true

@@ -32,7 +32,7 @@ func (t *Tree) Earlier(ctx context.Context, lost bool) (Moment, error) {
 		newest = t.momentOf(all[len(all)-1].Last)
 	}
 	now, missing, err := t.onDisk(t.Path)
-	if !t.own.live || err != nil || missing {
+	if former := newest.state != nil && !slices.Contains(t.own.states, newest.state); former || !t.own.live || err != nil || missing {
 		return newest, nil
 	}
 	if now.isDir() && t.IsDir(all) {
@@ -72,17 +72,12 @@ func (c Change) weight(lost bool) int {
 	return 0
 }
 
-// momentOf returns the moment of a state that has the path. The newest one holds until now, or until its file system left
-// the tree, since an idle one gets no further snapshots.
+// momentOf returns the moment of a state that has the path. The newest one holds until now, since an idle file system gets
+// no further snapshots.
 func (t *Tree) momentOf(s *State) Moment {
-	for _, f := range t.fileSystems() {
-		if n := len(f.states); s.Time.IsZero() || n == 0 || s != f.states[n-1] {
-			continue
-		}
-		if f.left.IsZero() {
-			return Moment{state: s, Time: time.Now()}
-		}
-		return Moment{state: s, Time: cmp.Or(t.journal.Last(f.id).Until, f.left).Add(-time.Second)}
+	isNewest := func(f *fileSystem) bool { return len(f.states) > 0 && s == f.states[len(f.states)-1] }
+	if !s.Time.IsZero() && slices.ContainsFunc(t.fileSystems(), isNewest) {
+		return Moment{state: s, Time: time.Now()}
 	}
 	return Moment{state: s, Name: s.Name, Time: s.Time}
 }

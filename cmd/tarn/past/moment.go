@@ -35,14 +35,16 @@ type part struct {
 
 // fileSystems returns all that the tree knows, the present ones first.
 func (t *Tree) fileSystems() []*fileSystem {
-	return slices.Concat([]*fileSystem{t.own}, slices.Collect(maps.Values(t.below)), t.former)
+	rank := map[bool]int{false: 1} // a share comes before its local copy
+	members := slices.SortedFunc(maps.Values(t.below), func(a, b *fileSystem) int { return cmp.Or(rank[a.active]-rank[b.active], cmp.Compare(a.dir, b.dir)) })
+	return slices.Concat([]*fileSystem{t.own}, members, t.former)
 }
 
 func (f *fileSystem) describe(m Moment) asof.Copy {
 	c := asof.Copy{ID: cmp.Or(f.id, f.dir), Name: f.dir, Left: f.left, Excluded: f.excluded}
 	for _, s := range f.states {
 		named := s == m.state || m.Name != "" && naming.Means(m.Name, s.Name)
-		c.States = append(c.States, asof.State{Time: s.Time, Marked: naming.IsMarked(s.Name), Named: named})
+		c.States = append(c.States, asof.State{Time: s.Time, Marked: naming.IsMarked(s.Name), Named: named, Aside: s.Aside})
 	}
 	return c
 }

@@ -174,8 +174,12 @@ func TestDestroyedMember(t *testing.T) {
 		equal(t, p.sh("cat "+c.file), "mine")
 		equal(t, done.AsOf, m.Time)
 	}
-	p.sh("zfs set tarn:since=2020-01-01T00:00:00Z $P/aside; echo plain >$D/ann/f; zfs snapshot $P/home@later; rm -r $D/ann")
+	p.sh("rm $D/ann/f")
 	_, err := restore(t, p.dir+"/ann", "", false)
+	must(t, err)
+	equal(t, p.sh("cat $D/ann/f"), "mine")
+	p.sh("zfs set tarn:since=2020-01-01T00:00:00Z $P/aside; echo plain >$D/ann/f; zfs snapshot $P/home@later; rm -r $D/ann")
+	_, err = restore(t, p.dir+"/ann", "", false)
 	must(t, err)
 	equal(t, p.sh("cat $D/ann/f"), "plain")
 }

@@ -23,6 +23,8 @@ type State struct {
 	Name string
 	// Time is when it was taken, or zero if that is unknown.
 	Time time.Time
+	// Aside is when it was put aside, as by a revert, or zero.
+	Aside time.Time
 	// exact means that Time gives its place among the other states, and is no guess from its name.
 	exact bool
 

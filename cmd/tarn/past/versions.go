@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"tarn/cmd/tarn/command"
+	"tarn/internal/asof"
 )
 
 // Version is one version of a file or a directory.
@@ -38,15 +41,25 @@ type sighting struct {
 	err error
 }
 
-// Versions returns the distinct versions of the path, oldest first. If it has none, they are those in a former member.
+// Versions returns the distinct versions of the path, oldest first. If it has none, or is only the mountpoint of a former
+// member, they are those in that member.
 func (t *Tree) Versions(ctx context.Context) ([]Version, error) {
 	all, err := t.versions(ctx, t.own, t.Path)
+	mountpoint := len(all) > 0 && t.own.dir != t.Path && all[len(all)-1].entry.isEmptyDir()
+	if err != nil || len(all) > 0 && !mountpoint {
+		return all, err
+	}
 	for _, f := range t.former {
-		if len(all) == 0 && err == nil && within(f.dir, t.Path) {
-			all, err = t.versions(ctx, f, t.Path)
+		if within(f.dir, t.Path) {
+			if found, err := t.versions(ctx, f, t.Path); len(found) > 0 || err != nil {
+				return found, err
+			}
 		}
 	}
-	return all, err
+	if slices.ContainsFunc(t.journal, func(s asof.Stay) bool { return !s.Until.IsZero() && s.Name == t.Path }) {
+		return nil, command.Fail(command.ExitNotFound, "%w is of the dataset that was at %s", ErrNoState, command.FileWord(t.Path)).Next("`tarn recover --from HOST` lists the copies on another host")
+	}
+	return all, nil
 }
 
 func (t *Tree) versions(ctx context.Context, f *fileSystem, path string) (all []Version, err error) {

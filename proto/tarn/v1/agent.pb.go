@@ -4832,8 +4832,9 @@ type StoredCopy struct {
 	AsideAt       *timestamppb.Timestamp `protobuf:"bytes,441,opt,name=aside_at,json=asideAt,proto3" json:"aside_at,omitempty"`
 	FormerDataset string                 `protobuf:"bytes,442,opt,name=former_dataset,json=formerDataset,proto3" json:"former_dataset,omitempty"`
 	// From the dataset's marks: Assignment.stays, and for a group's share also those of members without a copy here.
-	Stays           []*MemberStay   `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
-	DivergentReason DivergentReason `protobuf:"varint,451,opt,name=divergent_reason,json=divergentReason,proto3,enum=tarn.v1.DivergentReason" json:"divergent_reason,omitempty"`
+	Stays           []*MemberStay          `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
+	DivergentReason DivergentReason        `protobuf:"varint,451,opt,name=divergent_reason,json=divergentReason,proto3,enum=tarn.v1.DivergentReason" json:"divergent_reason,omitempty"`
+	DivergentAt     *timestamppb.Timestamp `protobuf:"bytes,452,opt,name=divergent_at,json=divergentAt,proto3" json:"divergent_at,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5041,6 +5042,13 @@ func (x *StoredCopy) GetDivergentReason() DivergentReason {
 		return x.DivergentReason
 	}
 	return DivergentReason_DIVERGENT_REASON_UNSPECIFIED
+}
+
+func (x *StoredCopy) GetDivergentAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DivergentAt
+	}
+	return nil
 }
 
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
@@ -5470,7 +5478,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"consistent\"^\n" +
 	"\fCopiesAnswer\x12+\n" +
 	"\x06copies\x18\x01 \x03(\v2\x13.tarn.v1.StoredCopyR\x06copies\x12!\n" +
-	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xcd\a\n" +
+	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\x8d\b\n" +
 	"\n" +
 	"StoredCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
@@ -5500,7 +5508,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\baside_at\x18\xb9\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aasideAt\x12&\n" +
 	"\x0eformer_dataset\x18\xba\x03 \x01(\tR\rformerDataset\x12*\n" +
 	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12D\n" +
-	"\x10divergent_reason\x18\xc3\x03 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x0fdivergentReason*W\n" +
+	"\x10divergent_reason\x18\xc3\x03 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x0fdivergentReason\x12>\n" +
+	"\fdivergent_at\x18\xc4\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vdivergentAt*W\n" +
 	"\n" +
 	"BackupPart\x12\x1b\n" +
 	"\x17BACKUP_PART_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -5741,21 +5750,22 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	59,  // 116: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
 	61,  // 117: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
 	84,  // 118: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	5,   // 119: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 120: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	19,  // 121: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	40,  // 122: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 123: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 124: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 125: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	20,  // 126: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	42,  // 127: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 128: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	124, // [124:129] is the sub-list for method output_type
-	119, // [119:124] is the sub-list for method input_type
-	119, // [119:119] is the sub-list for extension type_name
-	119, // [119:119] is the sub-list for extension extendee
-	0,   // [0:119] is the sub-list for field type_name
+	59,  // 119: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	5,   // 120: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 121: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	19,  // 122: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	40,  // 123: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 124: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 125: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 126: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	20,  // 127: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	42,  // 128: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 129: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	125, // [125:130] is the sub-list for method output_type
+	120, // [120:125] is the sub-list for method input_type
+	120, // [120:120] is the sub-list for extension type_name
+	120, // [120:120] is the sub-list for extension extendee
+	0,   // [0:120] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

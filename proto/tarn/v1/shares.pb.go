@@ -3966,7 +3966,9 @@ type RecoveredDataset struct {
 	// The state that it ends with. The GUID is 0 unless the request has a time.
 	State *RecoveryGoal `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	// Without the datasets below it.
-	UsedBytes     int64 `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	UsedBytes int64 `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	// The state is from a divergent copy: it was undone later, or its dataset has left the tree.
+	PutAside      bool `protobuf:"varint,450,opt,name=put_aside,json=putAside,proto3" json:"put_aside,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4027,6 +4029,13 @@ func (x *RecoveredDataset) GetUsedBytes() int64 {
 		return x.UsedBytes
 	}
 	return 0
+}
+
+func (x *RecoveredDataset) GetPutAside() bool {
+	if x != nil {
+		return x.PutAside
+	}
+	return false
 }
 
 // LeftCopy is a copy that a recovery leaves behind.
@@ -7985,13 +7994,14 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\x8c\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xaa\x01\n" +
 	"\x10RecoveredDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
 	"\x05state\x18\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x05state\x12\x1d\n" +
 	"\n" +
-	"used_bytes\x18\x04 \x01(\x03R\tusedBytes\"\xf6\x01\n" +
+	"used_bytes\x18\x04 \x01(\x03R\tusedBytes\x12\x1c\n" +
+	"\tput_aside\x18\xc2\x03 \x01(\bR\bputAside\"\xf6\x01\n" +
 	"\bLeftCopy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
