@@ -145,7 +145,7 @@ func (s *Store) examineInert(p Place, f finding, byRoot bool) (finding, error) {
 func (s *Store) checkNew(p Place, f finding, permitted bool) error {
 	former, _ := s.Of(p.Dataset)
 	for _, other := range s.records() {
-		if p.Kind == Inert && former.Kind == Inert && former.isFellow(other) {
+		if p.Kind == Inert && former.Kind == Inert && (former.isFellow(other) || other.Kind == Inert && former.Replica == p.Replica) {
 			continue // the copy of a backup that the cluster has lost is taken in again, one dataset at a time
 		}
 		if name := other.Dataset; name != "" && name != p.Dataset && other.Replica != p.Replica && !p.isFellow(other) && (within(name, p.Dataset) || within(p.Dataset, name)) {

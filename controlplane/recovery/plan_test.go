@@ -312,6 +312,7 @@ func TestEveryDatasetIsAccountedFor(t *testing.T) {
 					d.marked = append(d.marked, state)
 				}
 			}
+			d.marked = slices.DeleteFunc(d.marked, func(state int) bool { return d.destroyed > 0 && state >= d.destroyed })
 			if d.destroyed == 0 && chance.IntN(5) == 0 {
 				d.destroyed = slices.Max(d.states) + 1
 			}
@@ -339,7 +340,7 @@ func (s *site) check(top dataset, req *tarnv1.RecoverSharesRequest) {
 			if req.GetConsistent() {
 				at = items[0].GetMoment().AsTime()
 			}
-			there = (hour(d.states[0]).AsTime().Before(at) || d.stateFor(req) >= 0) && (there || hour(d.destroyed).AsTime().After(at))
+			there = (hour(d.states[0]).AsTime().Before(at) || d.stateFor(req) >= 0) && (there || d.destroyed == top.destroyed || hour(d.destroyed).AsTime().After(at))
 		}
 		// A dataset that shares the fate of its top comes with any state that fits.
 		there = there || d.destroyed == top.destroyed && (req.GetAt() == nil || d.stateFor(req) >= 0)

@@ -51,7 +51,7 @@ func (r *planner) account(item *Item, named []*tarnv1.StoredCopy) bool {
 	q := asof.Query{Name: t.copies[0].Name, ID: t.copies[0].ID, At: r.askedTime(), Consistent: r.Request.GetConsistent()}
 	if name := r.asked[root]; name != "" && r.Request.GetAt() != nil {
 		then := asof.Query{Name: name, At: q.At, Consistent: q.Consistent}
-		if rows := asof.Rows(t.copies, t.journal, then); len(rows) > 0 && rows[0].Name == name && rows[0].Outcome != asof.Later {
+		if rows := asof.Rows(t.copies, t.journal, then); len(rows) > 0 && rows[0].Name == name && (rows[0].Outcome == asof.Found || rows[0].Outcome.Missing() && rows[0].ID != q.ID) {
 			q = then
 		}
 	}

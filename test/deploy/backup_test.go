@@ -71,7 +71,7 @@ func diskAlone(s *site) {
 	s3.refuses("tarn recover tank/app --from usb --into tank/marked --consistent", "no such state")
 	s.says(s3.types("tarn recover tank --from usb --into tank", "--into tank", "--into tank 2>&1 >/root/steps"), "tank/former-root")
 	s3.sh(`sh -e /root/steps; zfs mount -a; grep last /tank/home/ann/file; grep marked /tank/db/file; grep app/db /tank/app/db/file
-		zfs set mountpoint=/mnt/top tank/former-root; zfs set canmount=on tank/former-root
+		for p in readonly=off canmount=on mountpoint=/mnt/top; do zfs set $p tank/former-root; done
 		zfs mount -a; grep top /mnt/top/file; zfs get -H -p -r -o value guid usb/tank | sort >/root/before`)
 	s3.types("tarn allow-dataset -r usb/tank /usb/tank")
 	s3.types("tarn replicate -r tank --backup --to s1#usb", "s1#usb", "s3#usb --timeout 4m")

@@ -166,7 +166,8 @@ func (c *recoverFlags) finishBackups(a *app, host string, plan *tarnv1.Recovery,
 			unset = all.setHarmless(a.stderr)
 		}
 		if c.pool != "" {
-			fmt.Fprintf(a.stderr, "the files of the former root itself, if it had any, are in the dataset %s, which has no mountpoint\n", s.GetDataset())
+			fmt.Fprintf(a.stderr, "the files of the former root itself, if it had any, are in the dataset %s. To use them, with its key loaded if it has one:\n"+
+				"  for p in readonly=off canmount=on mountpoint=/%[1]s; do zfs set $p %[1]s; done; zfs mount -a\n", s.GetDataset())
 		}
 		all.printNextSteps(a.stdout, host, unset)
 	}
