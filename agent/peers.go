@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net/http"
+	"time"
 
 	"tarn/agent/mirror"
 	"tarn/agent/stream"
@@ -101,10 +102,19 @@ func newRenewer(cfg Config, peers *peers) (*identity.Renewer, error) {
 	if cfg.ControlPlane != nil {
 		return nil, nil
 	}
-	return identity.NewRenewer(identity.RenewerConfig{
-		Dir: cfg.PKIDir, Material: peers.material, Logger: cfg.Logger,
-		Sign: func(ctx context.Context, csr []byte) ([]byte, error) {
-			return client.RenewChain(ctx, client.Config{Addresses: peers.control.client.Nodes(), TLS: peers.controlTLS(), Logger: cfg.Logger}, csr)
-		},
-	})
+	return identity.NewRenewer(identity.RenewerConfig{Dir: cfg.PKIDir, Material: peers.material, Logger: cfg.Logger, Sign: peers.askToSign})
+}
+
+// askToSign has the control plane sign the host's next certificate.
+func (p *peers) askToSign(ctx context.Context, csr []byte) ([]byte, error) {
+	nodes := client.Config{Addresses: p.control.client.Nodes(), TLS: p.controlTLS(), Logger: p.log}
+	if time.Now().Before(p.material.NotAfter()) {
+		return client.RenewChain(ctx, nodes, csr)
+	}
+	cert, signature, err := p.material.Endorse(csr)
+	if err != nil {
+		return nil, err
+	}
+	nodes.TLS.GetClientCertificate = nil
+	return client.RenewEnded(ctx, nodes, &tarnv1.RenewEndedRequest{Csr: csr, Certificate: cert, Signature: signature})
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"tarn/agent/cadence"
 	"tarn/agent/inventory"
@@ -22,7 +23,7 @@ import (
 // hostPools groups the background tasks that work on whole pools rather than on single replicas.
 type hostPools struct {
 	*pools.Watch
-	damages     *pools.Damages
+	damages     map[string]*pools.Damages
 	orphans     *pools.Orphans
 	purges      *pools.Purges
 	inventories map[string]*inventory.Pool  // by pool
@@ -53,10 +54,21 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 		Inventory: storage, Names: names, Every: cfg.ReportInterval, Prepare: (&preparer{cfg, storage, p.orphans}).prepare,
 		Changed: p.changed, Log: cfg.Logger,
 	}
-	p.damages = &pools.Damages{Storage: storage, Names: names, Log: cfg.Logger}
+	p.damages = map[string]*pools.Damages{}
+	for _, pool := range names {
+		p.damages[pool] = &pools.Damages{Storage: storage, Pool: pool, GUID: p.Prepared, Wake: make(chan struct{}, 1), Told: func() { workers.recheck(pool) }, Log: cfg.Logger}
+	}
 	purger := &purger{cfg, storage, p.orphans, workers}
 	p.purges = pools.NewPurges(purger.purge, func(result string) { counters.Purges.WithLabelValues(result).Inc() }, news.send, cfg.Logger)
 	return p, nil
+}
+
+// damageOf implements replicate.Config.Damage.
+func (p *hostPools) damageOf(dataset string) error {
+	if pool, _, _ := strings.Cut(dataset, "/"); p.damages[pool] != nil {
+		return p.damages[pool].Of(dataset)
+	}
+	return nil
 }
 
 // add sets up the inventory of one pool, and the tasks that read it.
@@ -81,7 +93,10 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err erro
 
 // Run runs all background tasks of the pools until ctx ends.
 func (p *hostPools) Run(ctx context.Context) error {
-	parts := []func(context.Context) error{p.Watch.Run, p.damages.Run, p.orphans.Run, p.purges.Run}
+	parts := []func(context.Context) error{p.Watch.Run, p.orphans.Run, p.purges.Run}
+	for _, d := range p.damages {
+		parts = append(parts, d.Run)
+	}
 	for pool, cadence := range p.cadences {
 		parts = append(parts, cadence.Run, p.rooms[pool].Run)
 	}
@@ -96,6 +111,7 @@ func (p *hostPools) Run(ctx context.Context) error {
 func (p *hostPools) changed(usable, lost []string) {
 	for _, pool := range append(usable, lost...) {
 		p.workers.recheck(pool)
+		signal(p.damages[pool].Wake).send()
 	}
 	p.workers.changed.send()
 	p.news.send()

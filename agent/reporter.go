@@ -97,7 +97,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	}
 	req.Answers, req.Purges = r.inquiries.take(), r.pools.purges.Reports()
 	if r.offsite != nil {
-		req.HeldOrders = r.offsite.Report()
+		req.HeldOrders, req.OverdueBackup = r.offsite.Report(), r.offsite.OverdueBackup()
 	}
 	r.pools.orphans.Tell(req)
 	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
@@ -134,7 +134,7 @@ func (h *hostPools) reports() []*tarnv1.PoolReport {
 	for _, p := range h.Status() {
 		pools = append(pools, &tarnv1.PoolReport{
 			Name: p.Name, TotalCapacityGib: float64(p.Size) / gib, FreeCapacityGib: float64(p.Free) / gib, Health: p.Health,
-			Shortages: h.rooms[p.Name].Shortages(),
+			Shortages: h.rooms[p.Name].Shortages(), Integrity: h.damages[p.Name].Report(),
 		})
 	}
 	return pools

@@ -125,6 +125,10 @@ type HostsConfig struct {
 	TTL time.Duration `toml:"ttl"`
 	// ReportInterval is the longest time between two reports of an agent. Default 5 s, below TTL.
 	ReportInterval time.Duration `toml:"report_interval"`
+	// RenewEnded is how long after its end a host's certificate can still be renewed. Default 90 days.
+	RenewEnded Period `toml:"renew_ended"`
+	// ScrubWithin is how long a pool with copies may go without a clean scrub. Default 60 days.
+	ScrubWithin Period `toml:"scrub_within"`
 }
 
 // Defaults returns c with every zero value that has a default replaced by it.
@@ -142,6 +146,8 @@ func (c Config) Defaults() Config {
 	c.Raft.PromoteAfter = cmp.Or(c.Raft.PromoteAfter, 10*time.Second)
 	c.Keystone = c.Keystone.Defaults()
 	c.Stonith = stonithDefaults(c.Stonith)
+	const day = Period(24 * time.Hour)
+	c.Hosts.RenewEnded, c.Hosts.ScrubWithin = cmp.Or(c.Hosts.RenewEnded, 90*day), cmp.Or(c.Hosts.ScrubWithin, 60*day)
 	c.Hosts.TTL = cmp.Or(c.Hosts.TTL, 10*time.Second)
 	c.Hosts.ReportInterval = cmp.Or(c.Hosts.ReportInterval, 5*time.Second)
 	c.SoftDeletedShareRetentionTime = cmp.Or(c.SoftDeletedShareRetentionTime, 7*24*time.Hour)

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -25,6 +26,7 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/controlplane/keystone"
 	"tarn/controlplane/observe"
+	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
 	"tarn/metrics"
 	"tarn/raftfsm"
@@ -37,23 +39,25 @@ type Node struct {
 	log       *slog.Logger
 	material  *identity.Material
 	authority *identity.CA
-	fsm       *raftfsm.FSM
-	soft      *observe.State
-	leases    *observe.Leases
-	stream    *consensus.StreamLayer
-	consensus *consensus.Node
-	peers     *peers
-	quorum    *quorum
-	commands  *commandLog
-	gate      *versionGate
-	loop      *reconcile.Loop
-	handler   http.Handler
-	services  api.Config
-	registry  *prometheus.Registry
-	counters  *metrics.ControlPlane
-	gossip    *control.Node
-	audit     *audit.File
-	policies  *policyFile
+	// othersUpkeep is set while this node leads.
+	othersUpkeep atomic.Pointer[[]problem.NodeUpkeep]
+	fsm          *raftfsm.FSM
+	soft         *observe.State
+	leases       *observe.Leases
+	stream       *consensus.StreamLayer
+	consensus    *consensus.Node
+	peers        *peers
+	quorum       *quorum
+	commands     *commandLog
+	gate         *versionGate
+	loop         *reconcile.Loop
+	handler      http.Handler
+	services     api.Config
+	registry     *prometheus.Registry
+	counters     *metrics.ControlPlane
+	gossip       *control.Node
+	audit        *audit.File
+	policies     *policyFile
 }
 
 // NodeID returns the id of the node with this data directory, and generates one if the directory is
@@ -230,6 +234,7 @@ func (n *Node) openAPI() error {
 		KeepDeleted:   n.cfg.SoftDeletedShareRetentionTime,
 		HoldReset:     n.cfg.ReplicaStateUpdateInterval,
 		Behind:        n.gate.Behind,
+		Upkeep:        n.upkeep(),
 		OtherRules:    n.policies.others,
 		Policy:        n.policy(),
 		Policies:      n.policies,

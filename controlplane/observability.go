@@ -198,6 +198,9 @@ func (n *Node) sampleHost(f *metrics.Fleet, v *raftfsm.View, h *tarnv1.Host) {
 		if m, ok := n.soft.Pool(h.GetId(), p.GetName()); ok {
 			total, free, health = m.GetTotalCapacityGib(), m.GetFreeCapacityGib(), m.GetHealth()
 		}
+		if i := raftfsm.PoolIntegrity(h, p.GetName(), ""); i != nil {
+			f.Scrubs = append(f.Scrubs, metrics.ScrubSample{Host: h.GetName(), Pool: p.GetName(), CleanAt: float64(i.GetCleanScrubAt().GetSeconds())})
+		}
 		if problem.PoolAway(v, h, p.GetName(), health) {
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/policy"
+	"tarn/controlplane/problem"
 	"tarn/internal/loop"
 )
 
@@ -128,13 +129,15 @@ func (n *Node) warnOfNewRights(changes []policy.Change) {
 // comparePause is how often the leader asks the members for their policy hash.
 const comparePause = 5 * time.Second
 
-// comparePolicies periodically records which members have another policy than this node. It runs on
+// comparePolicies periodically records which members have another policy than this node, and their upkeep. It runs on
 // the leader until ctx ends.
 func (n *Node) comparePolicies(ctx context.Context) error {
 	defer n.policies.differing.Store(nil)
+	defer n.othersUpkeep.Store(nil)
 	for {
 		if servers, err := n.consensus.Servers(); err == nil {
-			all := n.otherRules(ctx, servers)
+			all, upkeep := n.askMembers(ctx, servers)
+			n.othersUpkeep.Store(&upkeep)
 			n.policies.differing.Store(&all)
 		}
 		if loop.Sleep(ctx, comparePause) != nil {
@@ -143,7 +146,7 @@ func (n *Node) comparePolicies(ctx context.Context) error {
 	}
 }
 
-func (n *Node) otherRules(ctx context.Context, servers []consensus.Server) (all []string) {
+func (n *Node) askMembers(ctx context.Context, servers []consensus.Server) (all []string, upkeep []problem.NodeUpkeep) {
 	for _, s := range servers {
 		if s.ID == n.id {
 			continue
@@ -151,12 +154,13 @@ func (n *Node) otherRules(ctx context.Context, servers []consensus.Server) (all 
 		limited, cancel := context.WithTimeout(ctx, askVersion)
 		said, err := n.peers.hello(limited, s.Addr, consensus.Server{ID: n.id, Addr: n.cfg.Advertise})
 		cancel()
+		upkeep = append(upkeep, problem.NodeUpkeep{ID: s.ID, Address: s.Addr, AuthorityEnds: said.GetAuthorityEndsAt(), Backup: said.GetOverdueBackup()})
 		// Skip members that do not answer or are too old to send a hash; other checks report those.
 		if hash := said.GetRulesHash(); err == nil && hash != "" && hash != n.policies.Policy().Hash() {
 			all = append(all, fmt.Sprintf("node %s at %s follows other rules for people than node %s", s.ID, s.Addr, n.id))
 		}
 	}
-	return all
+	return all, upkeep
 }
 
 // others implements api.Config.OtherRules.

@@ -13,6 +13,7 @@ type Fleet struct {
 	Replicas []ReplicaSample
 	Hosts    []HostSample
 	Pools    []PoolSample
+	Scrubs   []ScrubSample
 	Problems []ProblemSample
 	// Refused is the number of agents whose registration is refused; NaN on nodes that do not lead.
 	Refused float64
@@ -101,6 +102,13 @@ type PoolSample struct {
 	Healthy bool
 }
 
+// ScrubSample is the integrity of one pool, which may be away.
+type ScrubSample struct {
+	Host, Pool string
+	// CleanAt is the Unix time at which its last clean scrub ended, or 0.
+	CleanAt float64
+}
+
 // FleetSource returns the leader's current view. It is called once per scrape, from any goroutine.
 type FleetSource func() Fleet
 
@@ -120,6 +128,9 @@ func RegisterFleet(reg prometheus.Registerer, source FleetSource) {
 		}
 		for _, h := range fleet.Hosts {
 			h.emit(to.with("host", h.Host))
+		}
+		for _, s := range fleet.Scrubs {
+			to.gauge("tarn_pool_clean_scrub_timestamp_seconds", "When the last scrub without data errors ended; 0 if none is known. It stays while the disk is away.", s.CleanAt, "host", s.Host, "pool", s.Pool)
 		}
 		for _, p := range fleet.Pools {
 			p.emit(to.with("host", p.Host, "pool", p.Pool))

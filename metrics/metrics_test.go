@@ -91,8 +91,9 @@ func sampleFleet() Fleet {
 			{Share: "s", Replica: "new", Host: "h3", State: "out_of_sync",
 				Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN()},
 		},
-		Hosts: []HostSample{{Host: "h1", Zone: "az1", Up: true, Replicas: 2}},
-		Pools: []PoolSample{{Host: "h1", Pool: "p", Size: 100, Free: 50, Reserve: 10, Healthy: true}},
+		Hosts:  []HostSample{{Host: "h1", Zone: "az1", Up: true, Replicas: 2}},
+		Scrubs: []ScrubSample{{Host: "h1", Pool: "p", CleanAt: 1}},
+		Pools:  []PoolSample{{Host: "h1", Pool: "p", Size: 100, Free: 50, Reserve: 10, Healthy: true}},
 	}
 }
 

@@ -176,7 +176,7 @@ func (tx *txn) spreadToReplica(r *tarnv1.Replica, args proto.Message) (err *Erro
 		}
 	case *raftv1.ResyncReplica:
 		if !IsGoing(r) {
-			_, err = tx.resyncReplica(&raftv1.ResyncReplica{Id: r.GetId()})
+			_, err = tx.resyncReplica(&raftv1.ResyncReplica{Id: r.GetId(), DamagedGuids: c.GetDamagedGuids()})
 		}
 	}
 	return err

@@ -88,6 +88,7 @@ var methods = map[Method]kinds{
 	"RecoverReplica":             {it, all, it, it},
 	"CheckRecovery":              {it, all, it, it},
 	"RecoverShares":              {it, all, it, it},
+	"MendReplica":                {it, all, it, it},
 	"ResyncReplica":              {it, all, it, it},
 	"ResetReplicaStatus":         {it, it, it, it},
 	"ResetReplicaState":          {it, it, it, it},

@@ -56,6 +56,7 @@ func (tx *txn) moveHost(t *raftv1.HostTransition) bool {
 	}
 	next := proto.CloneOf(old)
 	next.State = to
+	noteUpkeep(next, t)
 	tx.saveHost(old, next)
 	return true
 }

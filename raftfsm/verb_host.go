@@ -30,6 +30,7 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	next.State, next.Purges, next.DrainTarget = tarnv1.HostState_HOST_STATE_UP, nil, nil
 	if tx.s.minVersion >= Version11 {
 		next.Evacuated, next.DrainMoves = old.GetEvacuated(), nil
+		next.CertificateEndsAt, next.Integrity = old.GetCertificateEndsAt(), old.GetIntegrity()
 	}
 	clearHostOutput(next)
 	if !exists {

@@ -42,7 +42,7 @@ const (
 	// An adopted share records the copy that it is to get.
 	Version10 = 10
 	// Version11 adds spares, moves of copies, tarn:repair_after, evacuated hosts, the replicas to which a share fails
-	// back, losses that end by themselves, and the stays of members.
+	// back, losses that end by themselves, the stays of members, pools' integrity, the ends of certificates, and mending.
 	Version11 = 11
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version11
@@ -63,7 +63,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if usesPlacement(cmd) {
+	if usesPlacement(cmd) || usesUpkeep(cmd) {
 		return Version11
 	}
 	if slices.ContainsFunc(policiesOf(cmd), extraspec.UsesCalendar) || usesCopiesOf10(cmd) || usesBackup(cmd) {

@@ -3,6 +3,7 @@ package zfs
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 const statusText = `  pool: tank
@@ -56,4 +57,21 @@ func FuzzDamage(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestParseIntegrity(t *testing.T) {
+	end := time.Date(2026, 12, 6, 0, 24, 2, 0, time.UTC)
+	const sound = "\tNAME STATE READ WRITE CKSUM\n\tp   ONLINE   0   0   0\n\t  sda1  ONLINE  3  0  0\n\nerrors: No known data errors\n"
+	for status, want := range map[string]Integrity{
+		sound: {},
+		"  scan: scrub repaired 0B in 1 days 00:00:01 with 0 errors on Sun Dec  6 00:24:02 2026\n" + sound:                                {CleanScrub: end},
+		" scrub: scrub completed after 0h0m with 0 errors on Sun Dec  6 00:24:02 2026\n":                                                  {CleanScrub: end},
+		"  scan: resilvered 1M in 00:00:01 with 0 errors on Sun Dec  6 00:24:02 2026\n":                                                   {},
+		"  scan: scrub repaired 0B in 00:00:01 with 10 errors on Sun Dec  6 00:24:02 2026\nerrors: 10 data errors, use '-v' for a list\n": {DataErrors: true},
+		"\t  sdb  DEGRADED  0  0 1.02K  too many errors\n":                                                                                {ChecksumErrors: true},
+	} {
+		if got := ParseIntegrity(status); got != want {
+			t.Errorf("%q: %+v", status, got)
+		}
+	}
 }

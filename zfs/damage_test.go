@@ -50,6 +50,9 @@ func TestDamageIsFound(t *testing.T) {
 	if err != nil || !slices.ContainsFunc(list, func(x zfs.Damage) bool { return x.Dataset == hurt && strings.HasSuffix(x.Place, "file") }) {
 		t.Errorf("damage found: %v, %v", list, err)
 	}
+	if state, err := h.Integrity(t.Context(), p.Name); err != nil || !state.DataErrors || !state.ChecksumErrors {
+		t.Errorf("its integrity: %+v, %v", state, err)
+	}
 }
 
 // spoil writes over every copy of a piece of data in a file.

@@ -93,7 +93,9 @@ func (c Copies) Detail(ctx context.Context, guid zfs.GUID) (*tarnv1.DivergentDet
 		}
 		out.Snapshots = append(out.Snapshots, s)
 	}
-	out.Total = int32(len(out.Snapshots))
+	if out.Total = int32(len(out.Snapshots)); out.GetTotal() > 0 {
+		out.OldestAt = out.Snapshots[0].GetCreatedAt()
+	}
 	out.Snapshots = out.Snapshots[max(0, len(out.Snapshots)-maxCopySnapshots):]
 	return out, nil
 }

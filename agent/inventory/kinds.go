@@ -63,7 +63,7 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 		return nil
 	}
 	c := &tarnv1.DivergentCopy{
-		Dataset: d.Name, Epoch: m.Epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.Share, ReplicaId: m.Replica, GroupId: TreeOf(d),
+		Dataset: d.Name, Epoch: m.Epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.Share, ReplicaId: m.Replica, GroupId: TreeOf(d), Backup: KindOf(d) == place.Inert,
 		FormerDataset: strings.ToValidUTF8(d.Local(naming.MarkFormer), ""),
 		Reason:        tarnv1.DivergentReason(tarnv1.DivergentReason_value["DIVERGENT_REASON_"+strings.ToUpper(d.Local(naming.MarkReason))]),
 	}

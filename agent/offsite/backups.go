@@ -1,6 +1,7 @@
 package offsite
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -55,11 +58,12 @@ func (g *Guard) backUp(ctx context.Context, read BackupReader) error {
 		return nil
 	}
 	name := time.Now().UTC().Format(backupName)
-	if err := g.download(ctx, read, name); err != nil {
-		return err
-	}
+	err := g.download(ctx, read, name)
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.noteAttempt(err, have); err != nil {
+		return err
+	}
 	for id, complete := range known {
 		if complete && g.complete[id] {
 			g.ledger.Replicas[id].Backup = name
@@ -67,6 +71,27 @@ func (g *Guard) backUp(ctx context.Context, read BackupReader) error {
 	}
 	g.save()
 	return g.pruneBackups(now, g.backups())
+}
+
+// noteAttempt records the result of a download. have are the earlier backups. The caller holds g.mu.
+func (g *Guard) noteAttempt(err error, have []time.Time) {
+	since := cmp.Or(g.failing.GetSince(), timestamppb.Now())
+	if len(have) > 0 {
+		since = timestamppb.New(have[len(have)-1])
+	}
+	if g.failing = nil; err != nil {
+		g.failing = &tarnv1.OverdueBackup{Since: since, Error: err.Error()}
+	}
+}
+
+// OverdueBackup returns nil unless the last download has failed, and none has succeeded for two days.
+func (g *Guard) OverdueBackup() *tarnv1.OverdueBackup {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if time.Since(g.failing.GetSince().AsTime()) < 48*time.Hour {
+		return nil
+	}
+	return g.failing
 }
 
 func (g *Guard) download(ctx context.Context, read BackupReader, name string) error {

@@ -40,6 +40,8 @@ type Guard struct {
 	now time.Time
 	// complete has the replicas that the cluster knows as complete.
 	complete map[string]bool
+	// failing is set while backups of the control plane fail.
+	failing *tarnv1.OverdueBackup
 }
 
 // Config configures a Guard.

@@ -58,6 +58,8 @@ func (w *Worker) whyAside(ctx context.Context) string {
 		return "replaced"
 	case s.reverting():
 		return "revert"
+	case s.mustBeMended():
+		return "damaged"
 	case s.f.marks.Role != inventory.RoleReplica || s.f.marks.Epoch > 0 && s.writtenEpoch(s.f.marks) == s.f.marks.Epoch-1:
 		return "failover"
 	case strings.HasPrefix(s.f.versions.Newest().Name, naming.DivergentPrefix):
@@ -113,7 +115,7 @@ func (w *Worker) putAside(ctx context.Context) error {
 	w.view.clock.reset()
 	w.mu.Unlock()
 	w.log.Warn("diverged data put aside", "dataset", name, "epoch", w.s.writtenEpoch(f.marks))
-	if !w.s.reverting() && !w.s.a.GetSetAside() && reason != inventory.ReasonPlaceholder { // these are intentional, so they do not count as divergence
+	if !w.s.reverting() && !w.s.a.GetSetAside() && !w.s.mustBeMended() && reason != inventory.ReasonPlaceholder { // these are intentional, so they do not count as divergence
 		w.cfg.Hooks.Diverged(w.cfg.ShareID)
 	}
 	return nil

@@ -40,7 +40,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 	r := &tarnv1.ReplicaReport{
 		ReplicaId: a.GetReplicaId(), ShareId: a.GetShareId(), ObservedRole: w.role(), ObservedEpoch: w.epoch(),
 		Ready: w.ready(), Exports: w.exports.paths, RuleErrors: w.exports.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
-		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides),
+		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides), Damaged: w.s.damage != nil,
 		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use.found,
 		DifferingProperties: w.s.differing(), EarlyPruning: w.upkeep.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
 	}
@@ -64,6 +64,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && (served || w.s.isSource() && !w.s.unclaimed())
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
 	r.History.WaitingStates = int32(w.upkeep.waiting)
+	r.DatasetGuid = uint64(w.s.placed().GUID)
 	r.Rejoined = f.received.Lasting() && !f.received.Unbroken() && (w.s.a.GetTree() == nil || w.onlyMembersIn.Load() == w.s.a.GetEpoch())
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(n.Creation)

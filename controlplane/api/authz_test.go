@@ -49,7 +49,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 	service, name := string(m.Parent().Name()), string(m.Name())
 	people := []string{"reader", "member", "operator"}
 	switch {
-	case name == "Join":
+	case name == "Join", name == "RenewEnded":
 		return append(people, "agent", "offsite", "control", "nobody")
 	case name == "Renew":
 		return append(people, "agent", "offsite", "control")
@@ -59,7 +59,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return []string{"agent", "offsite"}
 	case name == "ReadBackup":
 		return []string{"operator", "offsite"}
-	case name == "SetReplicaOffsite", name == "RecoverReplica", name == "RecoverShares", name == "CheckRecovery":
+	case name == "SetReplicaOffsite", name == "RecoverReplica", name == "RecoverShares", name == "CheckRecovery", name == "MendReplica":
 		return []string{"operator"}
 	case name == "GetStatus":
 		return append(people, "agent", "control")

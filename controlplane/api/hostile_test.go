@@ -106,7 +106,7 @@ func TestEveryIDIsProbed(t *testing.T) {
 	for _, m := range []string{
 		"GetShareType", "ListShares", "ListReplicas", "ListSnapshots", "ListSnapshotInstances", "ListMessages", "ListEvents", "GetQuota", "UpdateQuota", "ResetQuota", "UnmanageShare", "UnmanageReplica", "UnmanageSnapshot",
 		"ManageShare", "ManageSharePreview", "ManageReplicaPreview", "ManageSnapshot", "ListReplicaExportLocations", "GetDivergentCopy", "PurgeDivergentCopy",
-		"ListUnknownReplicas", "AdoptUnknownReplica", "DismissUnknownReplica", "PurgeUnknownReplica", "SetReplicaOffsite", "RecoverReplica", "RecoverShares", "CheckRecovery",
+		"ListUnknownReplicas", "AdoptUnknownReplica", "DismissUnknownReplica", "PurgeUnknownReplica", "SetReplicaOffsite", "RecoverReplica", "RecoverShares", "CheckRecovery", "MendReplica",
 	} {
 		probed[m] = true
 	}

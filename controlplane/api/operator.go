@@ -95,6 +95,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 	if err != nil {
 		return nil, err
 	}
+	upkeep := s.Upkeep.own()
 	return &tarnv1.HelloResponse{
 		Id:            s.NodeID,
 		HasCluster:    answer.Status != consensus.JoinNoCluster,
@@ -104,8 +105,10 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 		Consent:       answer.Consent,
 		Removed:       answer.Status == consensus.JoinRemoved,
 
-		CommandVersion: raftfsm.CommandVersion,
-		RulesHash:      s.Policies.Policy().Hash(),
+		CommandVersion:  raftfsm.CommandVersion,
+		RulesHash:       s.Policies.Policy().Hash(),
+		AuthorityEndsAt: upkeep.AuthorityEnds,
+		OverdueBackup:   upkeep.Backup,
 	}, nil
 }
 

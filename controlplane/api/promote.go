@@ -100,8 +100,10 @@ func (s *replicas) checkKey(who gate.Caller, share *tarnv1.Share, target *tarnv1
 func (s *replicas) checkTarget(target *tarnv1.Replica, force bool) error {
 	switch seen := s.Soft.Observation(target.GetId(), time.Now()); {
 	case force:
-	case seen.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED:
+	case seen.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED || s.Soft.FreshReport(target, time.Now()).GetDamaged():
 		return gate.Refused("id", "the replica's pool has found data of it that it cannot read; nothing was stopped: promote another replica, or this one by force")
+	case s.State.View().Suspect(target):
+		return gate.Refused("id", "the replica's pool cannot read some data, which may be the replica's; nothing was stopped: promote another replica, or accept that with --force --reason WHY")
 	case len(seen.GetDifferingProperties()) > 0:
 		return gate.Refused("id", "the replica does not have the share's %s, so that the wrong people could use its files; nothing was stopped: `tarn replica show %s` says why",
 			strings.Join(seen.GetDifferingProperties(), ", "), target.GetId())

@@ -55,8 +55,10 @@ func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed
 	out := v.ExpandReplica(r)
 	out.Observed = observed
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
-	if !who.IsOperator() {
-		hideHost(out)
+	if out.Integrity = proto.CloneOf(v.IntegrityOf(r)); !who.IsOperator() {
+		if hideHost(out); out.GetIntegrity() != nil {
+			out.Integrity.Pool, out.Integrity.Guid = "", ""
+		}
 	}
 	return out
 }

@@ -12,7 +12,7 @@ import (
 	"tarn/raftfsm"
 )
 
-// refusalRecorder is an interceptor that records in the leader's memory why an agent's registration
+// refusalRecorder is an interceptor that records in the leader's memory why an agent's registration or report
 // was refused, so that operators need not search the agent's log. It runs before validation, to see
 // those errors too.
 type refusalRecorder struct {
@@ -23,6 +23,13 @@ type refusalRecorder struct {
 // WrapUnary implements connect.Interceptor.
 func (n refusalRecorder) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+		if _, isReport := req.Any().(*tarnv1.ReportRequest); isReport {
+			res, err := next(ctx, req)
+			if err != nil && gate.ToConnect(err, "").Code() == connect.CodeInvalidArgument { // after other refusals it registers again
+				n.Soft.Refuse(gate.From(ctx).Identity.ID, nil, "its reports are not valid: "+gate.ToConnect(err, "").Message(), time.Now())
+			}
+			return res, err
+		}
 		msg, ok := req.Any().(*tarnv1.RegisterRequest)
 		if !ok || req.Spec().Procedure != tarnv1connect.AgentServiceRegisterProcedure {
 			return next(ctx, req)

@@ -87,6 +87,7 @@ type Config struct {
 	Gossip    Gossip
 	// Behind describes the members that are too old for the cluster to raise its command version.
 	Behind func() []string
+	Upkeep Upkeep
 	// OtherRules describes the members that use a different authorization policy.
 	OtherRules func() []string
 	// LeaseDuration is the length of the leases that RenewLease grants, counted from the sending of

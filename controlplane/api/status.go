@@ -35,6 +35,7 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	out.RaftServers, out.ThirdVote = servers.GetServers(), c.Quorum.ThirdVote(v)
 	in.Rules, in.Behind, in.OtherRules = c.Policies.Policy(), c.Behind(), c.OtherRules()
 	in.Refused, in.Receivers, in.HeldOrders = c.refusals(v), receiversWithProgress(v), c.heldOrders
+	in.Nodes, in.RenewEnded, in.ScrubWithin = c.Upkeep.nodes(), c.Upkeep.RenewEnded, c.Upkeep.ScrubWithin
 	in.KeepsOldStates = func(hostID string, off time.Duration) bool {
 		return off > maxClockGap || off > maxClockGap/2 && c.differingPeer(v, hostID) != ""
 	}

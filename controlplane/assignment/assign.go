@@ -102,6 +102,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		Options:          &tarnv1.ReplicationOptions{RateLimit: extraspec.RateLimit(f.share.GetExtraSpecs())},
 		Lineage:          fencing.GetLineage(),
 		ResyncGeneration: r.GetResyncGeneration(),
+		DamagedGuid:      r.GetDamagedGuid(),
 		ProtectedGuids:   f.protectedGUIDs(),
 		ReplicationType:  f.share.GetReplicationType(),
 		Established:      r.GetLaunchedAt() != nil,

@@ -14,22 +14,39 @@ import (
 // cfg.TLS, and returns the first PEM certificate that it gets. A node without the authority's key
 // refuses. No leader is needed.
 func Renew(ctx context.Context, cfg Config, csr []byte) ([]byte, error) {
-	res, err := renew(ctx, cfg, csr)
+	res, err := renew(ctx, cfg, plainRenewal(csr))
 	return res.GetCertificate(), err
 }
 
 // RenewChain is like Renew, but appends the authority's certificate to the new one.
 func RenewChain(ctx context.Context, cfg Config, csr []byte) ([]byte, error) {
-	res, err := renew(ctx, cfg, csr)
+	res, err := renew(ctx, cfg, plainRenewal(csr))
 	return append(res.GetCertificate(), res.GetCa()...), err
 }
 
-func renew(ctx context.Context, cfg Config, csr []byte) (*tarnv1.RenewResponse, error) {
+// RenewEnded is like RenewChain for a host whose certificate has ended. cfg.TLS must not present that.
+func RenewEnded(ctx context.Context, cfg Config, req *tarnv1.RenewEndedRequest) ([]byte, error) {
+	res, err := renew(ctx, cfg, func(ctx context.Context, c *Client) (*tarnv1.RenewResponse, error) {
+		return c.Join.RenewEnded(ctx, req)
+	})
+	return append(res.GetCertificate(), res.GetCa()...), err
+}
+
+// renewal asks one node for a certificate.
+type renewal func(context.Context, *Client) (*tarnv1.RenewResponse, error)
+
+func plainRenewal(csr []byte) renewal {
+	return func(ctx context.Context, c *Client) (*tarnv1.RenewResponse, error) {
+		return c.Join.Renew(ctx, &tarnv1.RenewRequest{Csr: csr})
+	}
+}
+
+func renew(ctx context.Context, cfg Config, ask renewal) (*tarnv1.RenewResponse, error) {
 	var failures []error
 	for _, address := range cfg.Addresses {
 		one := cfg
 		one.Addresses, one.Patience = []string{address}, defaultAttempt
-		res, err := renewAt(ctx, one, csr)
+		res, err := renewAt(ctx, one, ask)
 		if err == nil {
 			return res, nil
 		}
@@ -38,13 +55,13 @@ func renew(ctx context.Context, cfg Config, csr []byte) (*tarnv1.RenewResponse, 
 	return nil, errors.Join(failures...)
 }
 
-func renewAt(ctx context.Context, cfg Config, csr []byte) (*tarnv1.RenewResponse, error) {
+func renewAt(ctx context.Context, cfg Config, ask renewal) (*tarnv1.RenewResponse, error) {
 	c, err := New(cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	res, err := c.Join.Renew(ctx, &tarnv1.RenewRequest{Csr: csr})
+	res, err := ask(ctx, c)
 	if err != nil {
 		return nil, err
 	}

@@ -93,6 +93,7 @@ type row struct {
 func catalogue() []row {
 	rows := []row{
 		{procedure: tarnv1connect.JoinServiceJoinProcedure, machines: anonymous | authenticated},
+		{procedure: tarnv1connect.JoinServiceRenewEndedProcedure, machines: anonymous | authenticated},
 		{procedure: tarnv1connect.JoinServiceRenewProcedure, machines: authenticated},
 		{procedure: tarnv1connect.AgentServiceRegisterProcedure, machines: agent | Offsite},
 		{procedure: tarnv1connect.AgentServiceAssignmentsProcedure, machines: agent | Offsite},
@@ -215,6 +216,7 @@ func shareRows() []row {
 		{clusterAction("share_replica:recover"), tarnv1connect.ReplicaServiceRecoverSharesProcedure, 0},
 		{clusterAction("share_replica:recover"), tarnv1connect.ReplicaServiceCheckRecoveryProcedure, 0},
 		{projectAction("share_replica:resync", byOperator), tarnv1connect.ReplicaServiceResyncReplicaProcedure, 0},
+		{clusterAction("share_replica:mend"), tarnv1connect.ReplicaServiceMendReplicaProcedure, 0},
 		{projectAction("share_replica:reset_status", byOperator), tarnv1connect.ReplicaServiceResetReplicaStatusProcedure, 0},
 		{projectAction("share_replica:reset_replica_state", byOperator), tarnv1connect.ReplicaServiceResetReplicaStateProcedure, 0},
 		{projectAction("divergent_copy:list", byAll), tarnv1connect.ReplicaServiceListDivergentCopiesProcedure, 0},

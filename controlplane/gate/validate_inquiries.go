@@ -69,6 +69,7 @@ func addInquiryRules(r rules) {
 			c.fail("at", "is for one share, which has to be named")
 		}
 	})
+	on(r, func(c *checker, m *tarnv1.MendReplicaRequest) { c.id("id", m.GetId()) })
 	on(r, func(c *checker, m *tarnv1.CheckRecoveryRequest) {
 		c.name("host", m.GetHost())
 		c.required("dataset", m.GetDataset())

@@ -220,6 +220,7 @@ func addOperatorRules(r rules) {
 		c.id("node_id", m.GetNodeId())
 		c.csr(m.GetCsr())
 	})
+	on(r, func(c *checker, m *tarnv1.RenewEndedRequest) { c.csr(m.GetCsr()) })
 	on(r, func(c *checker, m *tarnv1.RenewRequest) { c.csr(m.GetCsr()) })
 }
 

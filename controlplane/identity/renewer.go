@@ -71,6 +71,9 @@ func (r *Renewer) attempt(ctx context.Context) time.Duration {
 	if err == nil {
 		r.cfg.Logger.Info("certificate renewed", "ends", ends)
 		// If the authority is about to expire, the new certificate is due at once. Avoid a busy loop.
+		if time.Until(r.cfg.Material.RenewAt()) > 0 && !r.cfg.Material.notYetValid(time.Now()) {
+			return renewCheck
+		}
 		return maxRetry
 	}
 	if ctx.Err() == nil {

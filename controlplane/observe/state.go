@@ -84,6 +84,8 @@ type HostSeen struct {
 	Purges []*tarnv1.PurgeReport
 	// HeldOrders wait for the hold time of an off-site host.
 	HeldOrders []*tarnv1.HeldOrder
+	// OverdueBackup may be nil.
+	OverdueBackup *tarnv1.OverdueBackup
 	// Gossip is the host's report on the gossip ring; nil if it has none.
 	Gossip *tarnv1.GossipState
 	// Unreachable is when the host failed to answer the leader after this report; zero if it did not.
@@ -221,7 +223,7 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 		HostID: req.GetHostId(), SessionID: req.GetSessionId(), At: now, Full: req.GetFull(),
 		FenceClass: req.GetFenceClass(), FenceTrouble: req.GetFenceTrouble(), AssignmentsRevision: req.GetAssignmentsRevision(), sequence: req.GetSequence(),
 		Pools: make(map[string]*tarnv1.PoolReport), Purges: req.GetPurges(), Gossip: req.GetGossip(),
-		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(), HeldOrders: req.GetHeldOrders(),
+		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(), HeldOrders: req.GetHeldOrders(), OverdueBackup: req.GetOverdueBackup(),
 	}
 	if req.GetOrphansKnown() {
 		h.Orphaned, h.Unknown, h.OrphansTold = req.GetOrphanedCopies(), req.GetUnknownReplicas(), true

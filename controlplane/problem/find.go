@@ -34,6 +34,9 @@ type Input struct {
 	Refused            map[string]*tarnv1.Host
 	Receivers          []*tarnv1.Receiver
 	HeldOrders         func(*raftfsm.View, *tarnv1.Host) []*tarnv1.HeldOrder
+	Nodes              []NodeUpkeep
+	// RenewEnded and ScrubWithin are those of api.Upkeep.
+	RenewEnded, ScrubWithin time.Duration
 	// KeepsOldStates reports whether a host removes no snapshots by age, since its clock is off by that much.
 	KeepsOldStates func(hostID string, off time.Duration) bool
 }
@@ -54,7 +57,7 @@ func All(in Input, status *tarnv1.ClusterStatus) []*tarnv1.Problem {
 }
 
 func newTally(in Input, out *tarnv1.ClusterStatus) *tally {
-	t := &tally{Input: in, out: out, now: time.Now(), unserved: unserved{}, told: map[groupProblem]bool{}}
+	t := &tally{Input: in, out: out, now: time.Now(), unserved: unserved{}, told: map[groupProblem]bool{}, routine: map[hostPool]int64{}}
 	t.names = sync.OnceValue(t.shareNames)
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return in.Soft.Snapshot(t.now, in.Leases) })
 	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share, []*tarnv1.Replica) reconcile.Shortfall {
@@ -98,8 +101,11 @@ type tally struct {
 	// zones has the hosts of each zone, and lost the zones that are down. Only operators get them.
 	zones map[string][]*tarnv1.Host
 	lost  map[string]*lostZone
-	// divergent is the newest divergent copy so far.
-	divergent *tarnv1.DivergentCopy
+	// divergent is the newest of the divergent copies so far that need a person, and divergents their number.
+	divergent  *tarnv1.DivergentCopy
+	divergents int
+	// routine has the bytes of the others, by pool.
+	routine map[hostPool]int64
 	// group is that of the share that is being checked, and told has the groups' problems so far.
 	group string
 	told  map[groupProblem]bool

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -27,6 +28,7 @@ func (t *tally) checkMachines() {
 			"the cluster stays at command version %d: %s. Upgrade or remove that node.", t.out.CommandVersion, who)
 	}
 	t.checkPolicy()
+	t.checkNodesUpkeep()
 	for h := range t.View.Hosts() {
 		t.checkHost(h)
 	}
@@ -46,6 +48,7 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 			"host %s goes on with %s %q: its configuration says %q, which cannot take effect yet. First %s.", name, held.GetKey(), held.GetInForce(), held.GetConfigured(), held.GetFirst())
 	}
 	t.checkHeldOrders(h)
+	t.checkIntegrity(h)
 	seen, heard := t.Soft.Host(h.GetId())
 	if h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
 		if h.GetOffsite() { // only a missed RPO makes its absence a problem
@@ -59,6 +62,11 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 		alone := ""
 		if zone := h.GetAvailabilityZone(); len(t.zones[zone]) == 1 && zone != name {
 			alone = " Zone " + zone + " has no other host."
+		}
+		if why, command := t.whyLockedOut(h); why != "" {
+			f.command = command
+			t.addProblem(f, "host %s is down: %s.%s", name, why, alone)
+			return
 		}
 		t.addProblem(f, "host %s is down: its agent has stopped reporting.%s Start the agent. If the host is lost for good, run `tarn host replace %[1]s --to HOST` or `tarn host drain %[1]s`.", name, alone)
 		return
@@ -94,6 +102,10 @@ func (t *tally) checkHostReport(h *tarnv1.Host, seen *observe.HostSeen) {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS, "tarn doctor"),
 			"the certificate of host %s ends at %s: it has not been renewed. Run `tarn doctor` there.", name, end.AsTime().Format(time.RFC3339))
 	}
+	if b := seen.OverdueBackup; b != nil {
+		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_BACKUP_OVERDUE, "tarn doctor"),
+			"off-site host %s has got no control-plane backup since %s: %s. Run `tarn doctor` there.", name, display.Stamp(b.GetSince()), ended(b.GetError()))
+	}
 	if _, present := t.Soft.OtherLife(h.GetId(), t.now); present {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_TWO_LIVES, "tarn runbook two lives of one host"),
 			"host %s runs twice: a copy of the running machine was started beside it. See `tarn runbook two lives of one host`.", name)
@@ -116,7 +128,7 @@ func PoolAway(v *raftfsm.View, h *tarnv1.Host, pool, health string) bool {
 
 func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen) {
 	report := seen.Pools[p.GetName()]
-	about := &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_POOL, Id: h.GetId(), Name: h.GetName() + "#" + p.GetName()}
+	about := aboutPool(h, p.GetName())
 	free, total := report.GetFreeCapacityGib(), report.GetTotalCapacityGib()
 	if health := report.GetHealth(); health != "" && health != "ONLINE" && !PoolAway(t.View, h, p.GetName(), health) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, about: about, since: timestampOrNil(seen.LostPools[p.GetName()]), command: "tarn doctor"},
@@ -149,7 +161,7 @@ func (t *tally) checkLeftovers() {
 		for _, c := range seen.Orphaned {
 			if r, known := t.View.Replica(c.GetReplicaId()); (!known || r.GetHostId() != h.GetId()) && !others[cmp.Or(c.GetGroupId(), c.GetShareId())] {
 				t.out.DivergentCopies++
-				t.noteDivergent(c)
+				t.noteDivergent(h.GetId(), c)
 			}
 		}
 	}
@@ -162,6 +174,7 @@ func (t *tally) checkLeftovers() {
 			"hosts have %s: the cluster no longer knows these replicas. Run `tarn host orphans list`, and adopt or purge each.", display.Plural(int(n), "orphaned dataset"))
 	}
 	t.checkDivergent()
+	t.checkRoutineCopies()
 	for _, h := range t.Refused {
 		t.out.HostsRefused++
 		known, _ := t.View.Host(h.GetId())
@@ -172,9 +185,13 @@ func (t *tally) checkLeftovers() {
 	}
 }
 
-// noteDivergent remembers the newest divergent copy.
-func (t *tally) noteDivergent(c *tarnv1.DivergentCopy) {
-	if t.divergent == nil || c.GetCreatedAt().AsTime().After(t.divergent.GetCreatedAt().AsTime()) {
+// noteDivergent remembers the newest divergent copy that needs a person. Those of a backup, and mended ones, are only history.
+func (t *tally) noteDivergent(hostID string, c *tarnv1.DivergentCopy) {
+	if pool, _, _ := strings.Cut(c.GetDataset(), "/"); c.GetBackup() || c.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_DAMAGED {
+		t.routine[hostPool{hostID, pool}] += c.GetUsedBytes()
+		return
+	}
+	if t.divergents++; t.divergent == nil || c.GetCreatedAt().AsTime().After(t.divergent.GetCreatedAt().AsTime()) {
 		t.divergent = c
 	}
 }
@@ -182,7 +199,7 @@ func (t *tally) noteDivergent(c *tarnv1.DivergentCopy) {
 // checkDivergent adds one problem for all divergent copies. It begins anew with each new copy, so that this is
 // announced.
 func (t *tally) checkDivergent() {
-	n := t.out.GetDivergentCopies()
+	n := t.divergents
 	if n == 0 {
 		return
 	}

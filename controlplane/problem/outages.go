@@ -97,6 +97,9 @@ func (t *tally) checkOutages() {
 	})
 	for _, o := range all {
 		advice, command := o.remedy()
+		if t.Refused[o.host.GetId()] != nil && o.host.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !t.View.Revoked(o.host.GetId()) { // it is not off
+			advice, command = "Its agent runs, and is refused: `tarn host show "+o.host.GetName()+"` says why", "tarn host show "+o.host.GetName()
+		}
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(o.first), since: o.why.GetSince(), command: command}
 		subject, host := t.shareText(o.first)+" is", "its host"
 		if o.shares > 1 {

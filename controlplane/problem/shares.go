@@ -65,7 +65,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	t.out.Replicas++
 	t.out.DivergentCopies += int32(len(r.GetDivergentCopies()))
 	for _, c := range r.GetDivergentCopies() {
-		t.noteDivergent(c)
+		t.noteDivergent(r.GetHostId(), c)
 	}
 	switch state, _ := t.View.WorstCopy(s, r); state {
 	case tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
@@ -123,7 +123,8 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *
 	case e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK:
 		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_SOURCE_ROLLED_BACK
 	case e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED:
-		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_DATA_DAMAGED
+		t.addDamage(f, s, r, e)
+		return
 	default:
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}

@@ -104,9 +104,15 @@ func (r *round) provable(s *shareFacts, hostID string) bool {
 func (r *round) bestTarget(s *shareFacts, maxAge time.Duration) failoverChoice {
 	found := failoverChoice{reason: "no other replica can take over"}
 	least := time.Duration(-1)
+	rank := func(rep *tarnv1.Replica, age time.Duration) time.Duration { // one that is recent enough comes first
+		if age > maxAge {
+			return age + time.Hour
+		}
+		return age + r.damagePenalty(s, rep)
+	}
 	for _, rep := range s.replicas {
 		age, known := r.behindAll(s, rep)
-		if known && (least < 0 || age < least) {
+		if known && (least < 0 || rank(rep, age) < rank(found.target, least)) {
 			least, found.target = age, rep
 		}
 	}
@@ -132,9 +138,9 @@ func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
 		return false
 	case host.GetState() != tarnv1.HostState_HOST_STATE_UP || draining(host) || !r.obs.Heard(rep.GetHostId()):
 		return false
-	case !report.GetReady() || report.GetHeadGuid() == 0 || report.GetObservedEpoch() != s.fencing.GetEpoch():
+	case !report.GetReady() && !Damaged(report) || report.GetHeadGuid() == 0 || report.GetObservedEpoch() != s.fencing.GetEpoch():
 		return false
-	case report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED || fatal(report):
+	case fatal(report):
 		return false
 	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.hasKey(rep), r.view.ReplicaUnreachable(s.Share, rep) != "":
 		return false

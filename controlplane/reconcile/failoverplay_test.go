@@ -99,3 +99,9 @@ func (p *player) by(a []string) error {
 		ExpectedEpoch: s.GetFencing().GetEpoch(), AllowOutOfSync: true, CatchUp: true, SecondRequired: true, Consent: &tarnv1.Consent{Reason: a[0]},
 	}}})
 }
+
+// rot HOST gives its pool a data error without a name.
+func (p *player) rot(a []string) error {
+	p.hosts[a[0]].integrity = &tarnv1.PoolIntegrity{DataErrors: tarnv1.DataErrors_DATA_ERRORS_UNNAMED}
+	return nil
+}

@@ -27,7 +27,8 @@ type simHost struct {
 	// cut off from the control plane and from other hosts; clients still reach it.
 	cut bool
 	// health of its pool is reported if it is set. While that is SUSPENDED, no replica changes.
-	health string
+	health    string
+	integrity *tarnv1.PoolIntegrity
 	// full: its pool has no room left. It is reported with health.
 	full bool
 	// busy: a demotion does not come to an end.
@@ -129,7 +130,7 @@ func (h *simHost) act() {
 		}
 	}
 	if h.health != "" {
-		report.Full, report.Pools = h.health == "ONLINE", []*tarnv1.PoolReport{{Name: "p", Health: h.health, TotalCapacityGib: 1000, FreeCapacityGib: 1000}}
+		report.Full, report.Pools = h.health == "ONLINE", []*tarnv1.PoolReport{{Name: "p", Health: h.health, Integrity: h.integrity, TotalCapacityGib: 1000, FreeCapacityGib: 1000}}
 		if h.full {
 			report.Pools[0].FreeCapacityGib = 0
 		}

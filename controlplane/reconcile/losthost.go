@@ -160,7 +160,7 @@ func (r *round) chooseTarget(s *shareFacts) ShareForecast {
 // cost ranks the replicas that could take over by the age of their data. A replica that clients could
 // not reach at the share's address wins only if it is newer by more than the RPO.
 func (r *round) cost(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) time.Duration {
-	age := loss.GetKeptAge().AsDuration()
+	age := loss.GetKeptAge().AsDuration() + r.damagePenalty(s, rep)
 	if r.view.ReplicaUnreachable(s.Share, rep) != "" {
 		age += s.GetRpo().AsDuration()
 	}
@@ -191,9 +191,6 @@ func (r *round) forecastRunning(s *shareFacts, op, targetID string) ShareForecas
 func (r *round) bulkFailoverObstacle(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) (tarnv1.FailoverObstacle, string) {
 	if rep.GetAvailabilityZone() == r.lostZone {
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SAME_ZONE, "it is in the same zone"
-	}
-	if s.report(rep.GetId()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED {
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED, ""
 	}
 	if m := r.uncopied(s, rep); m != nil {
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA, "member " + strconv.Quote(m.GetName()) + " has no copy there; `tarn group promote --force` goes without it"

@@ -207,7 +207,7 @@ func (l *layout) good(rep *tarnv1.Replica) bool {
 		return false
 	}
 	report := l.share.report(rep.GetId())
-	if report == nil || fatal(report) || report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED {
+	if report == nil || fatal(report) || Damaged(report) || l.view.Suspect(rep) && rep.GetId() != l.share.owner() {
 		return false
 	}
 	state, _ := l.view.WorstCopy(l.share.Share, rep)

@@ -156,8 +156,8 @@ func (r *round) updateHostStates() {
 			// A host that has only just registered gets time for its first report.
 			want = tarnv1.HostState_HOST_STATE_DOWN
 		}
-		if want != h.GetState() {
-			r.batch.Hosts = append(r.batch.Hosts, &raftv1.HostTransition{Id: h.GetId(), State: want, ExpectedState: h.GetState()})
+		if ends, integrity := r.newUpkeep(h); want != h.GetState() || ends != nil || integrity != nil {
+			r.batch.Hosts = append(r.batch.Hosts, &raftv1.HostTransition{Id: h.GetId(), State: want, ExpectedState: h.GetState(), CertificateEndsAt: ends, Integrity: integrity})
 		}
 	}
 }

@@ -54,7 +54,7 @@ func (p *player) play(verb string, args []string) error {
 		"attest": p.attest, "quiesce": p.quiesce, "new-leader": p.newLeader, "admin": p.admin, "delete": p.remove, "resize": p.resizing,
 		"fail": p.fail, "expect": p.expect, "phase": p.phase, "loss": p.loss, "message": p.messageIs, "member-message": p.memberMessageIs, "snapshot-is": p.snapshotIs,
 		"host-is": p.hostIs, "size": p.size, "replicas": p.replicas, "mark": p.marked, "entries": p.entries, "blocked": p.blocked,
-		"spec": p.spec, "stonith": p.stonith, "shots": p.shots, "shot": p.shot, "waits": p.waits,
+		"rot": p.rot, "spec": p.spec, "stonith": p.stonith, "shots": p.shots, "shot": p.shot, "waits": p.waits,
 		"open": p.open, "by": p.by, "manage": p.manage, "unmanage": p.unmanage, "managed-replica": p.managedReplica,
 	}
 	f, ok := commands[verb]

@@ -124,5 +124,5 @@ func (t tree) rowOf(d *dataset, q Query) Row {
 // After a failover, or a write to a copy, it may have others.
 func WasServed(reason tarnv1.DivergentReason) bool {
 	return reason == tarnv1.DivergentReason_DIVERGENT_REASON_REVERT || reason == tarnv1.DivergentReason_DIVERGENT_REASON_FORKED ||
-		reason == tarnv1.DivergentReason_DIVERGENT_REASON_LEFT_GROUP
+		reason == tarnv1.DivergentReason_DIVERGENT_REASON_LEFT_GROUP || reason == tarnv1.DivergentReason_DIVERGENT_REASON_DAMAGED
 }

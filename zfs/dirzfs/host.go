@@ -204,3 +204,8 @@ func (h *Host) CheckKey(ctx context.Context, name, file string) error {
 
 // UnloadKey fails as LoadKey does.
 func (h *Host) UnloadKey(ctx context.Context, name string) error { return h.LoadKey(ctx, name, "") }
+
+// Integrity fails, since directories have no scrubs.
+func (h *Host) Integrity(context.Context, string) (zfs.Integrity, error) {
+	return zfs.Integrity{}, zfs.ErrUnsupported
+}

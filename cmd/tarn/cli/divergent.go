@@ -267,9 +267,7 @@ func (c *divergentPurge) purgeAll(ctx context.Context, a *app, s *tarnv1.Share) 
 // confirmAll prints the copies and, without --yes, has the user type the share's name again.
 func (c *divergentPurge) confirmAll(ctx context.Context, a *app, all []*tarnv1.DivergentCopy) error {
 	fmt.Fprintln(a.stderr, "This destroys these datasets for good, with all that was written in them and is nowhere else:")
-	for _, d := range all {
-		fmt.Fprintf(a.stderr, "  %s on %s, %s, put aside at %s\n", command.Printable(cmp.Or(d.GetFormerDataset(), d.GetDataset())), d.GetHost(), bytesText(d.GetUsedBytes()), stampText(d.GetCreatedAt()))
-	}
+	a.printSpans(ctx, all, a.keptStates(ctx, cmp.Or(all[0].GetGroupId(), all[0].GetShareId())))
 	if c.Yes {
 		return nil
 	}
@@ -289,6 +287,7 @@ func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.Divergen
 	for _, s := range d.GetSnapshots() {
 		fmt.Fprintf(a.stderr, "  %s  %s  %s\n", stampText(s.GetCreatedAt()), guidText(s.GetGuid()), command.Printable(s.GetName()))
 	}
+	fmt.Fprintf(a.stderr, "It has %s.\n", spanOf(d, a.keptStates(ctx, d.GetCopy().GetShareId())))
 	if c.Yes {
 		return nil
 	}

@@ -40,6 +40,9 @@ func (c *shareHistory) Run(ctx context.Context, a *app, api *client.Client) erro
 	} else {
 		err = historyView(h).printList(a, a.stdout, h.GetStates())
 	}
+	if c.At.Timestamp == nil && !c.Consistent && a.Output == "table" && !a.Quiet {
+		a.printAside(ctx, h)
+	}
 	for _, o := range h.GetHeldOrders() {
 		fmt.Fprintf(a.stderr, "on %s, %s\n", cmp.Or(o.GetHost(), "an off-site host"), display.HeldOrder(o))
 	}

@@ -19,6 +19,7 @@ type replicaCmd struct {
 	Show              replicaShow           `cmd:"" help:"Show one replica."`
 	Promote           replicaPromote        `cmd:"" help:"Make a replica the active one. In a writable share this changes nothing."`
 	CancelPromotion   replicaCancel         `cmd:"" help:"Cancel a share's promotion, so that the previous active replica takes writes again."`
+	Mend              replicaMend           `cmd:"" help:"Put a damaged copy aside with its history, and make a new one; operators only."`
 	Resync            replicaResync         `cmd:"" help:"Compare a replica's snapshots with its source again, and send it the latest writes; operators only."`
 	Set               replicaSet            `cmd:"" help:"Set a replica's metadata or retention policy, or the RPO, hours and rate limit of an off-site one."`
 	Unset             replicaUnset          `cmd:"" help:"Remove metadata keys."`
@@ -65,6 +66,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Placement", display.Placement},
 		{"May be away", offsiteText},
 		{"History", func(r *tarnv1.Replica) string { return extentText(r.GetObserved().GetHistory()) }},
+		{"Last clean scrub", display.Scrub},
 		{"Key", func(r *tarnv1.Replica) string { return keyText(r.GetObserved()) }},
 		{"Mountpoint", func(r *tarnv1.Replica) string { return r.GetObserved().GetMountpoint() }},
 		{"Export locations", func(r *tarnv1.Replica) string { return locationsText(r.GetExportLocations()) }},

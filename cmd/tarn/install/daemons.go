@@ -75,6 +75,9 @@ func checkStorage(ctx context.Context, cfg agent.Config, ready bool) (all []Find
 	if err := cfg.CheckExports(); err != nil && cfg.Export.Server == "kernel" {
 		all = append(all, Wrong("nfs", "", "%v", err))
 	}
+	if cfg.Export.Server == "kernel" {
+		all = append(all, checkMountd(ctx)...)
+	}
 	if len(cfg.Interfaces) > 0 {
 		all = append(all, checkEndpoints(ctx, cfg.Export.Server)...)
 	}

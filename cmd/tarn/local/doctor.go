@@ -46,6 +46,10 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 			found = examine(ctx)
 		}
 	}
+	if c.patience == 0 { // these must not fail a setup, which may be that of a recovery
+		own, _ := agent.LoadConfig(install.AgentFile) // a witness has none
+		found = slices.Concat(found, install.CheckBackups(ctx), install.CheckIntegrity(ctx, own.Defaults()))
+	}
 	return a.printFindings(found)
 }
 

@@ -126,6 +126,9 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	if err != nil {
 		return command.Usage("%w", err).Next("give --ca with a copy of %s of any control-plane node", install.NodePKI)
 	}
+	if end, _ := identity.AuthorityEnd(ca.CertPEM()); time.Now().After(end) { // LoadCA has parsed it
+		return command.Usage("that copy of the authority ended on %s", end.Format(time.DateOnly)).Next("tarn pki renew --dir %s", command.FileWord(cmp.Or(c.CA, cfg.PKIDir)))
+	}
 	f, err := openBackup(c.File, ca, cfg.DataDir)
 	if err != nil {
 		return err

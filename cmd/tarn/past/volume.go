@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"time"
 
@@ -25,20 +24,16 @@ func CloneVolume(ctx context.Context, volume, name string, at time.Time, marked 
 	if os.Geteuid() != 0 {
 		return "", state, needsRoot("a device shows all files of its volume")
 	}
-	host, d, err := findVolume(ctx, volume)
+	host, copies, err := findVolume(ctx, volume)
 	if err != nil {
 		return "", state, err
 	}
-	versions, err := host.Versions(ctx, d.Name)
 	if name != "" {
 		at = time.Time{}
 	}
-	snapshots := zfs.History(versions).Snapshots()
-	if i := (asof.Query{At: at, Consistent: marked}).Pick(naming.States(snapshots, name)); i >= 0 {
-		state = snapshots[i]
-	}
-	if err != nil || state.GUID == 0 {
-		return "", state, cmp.Or[error](err, command.Fail(command.ExitNotFound, "%s has no such state", d.Name).Next("zfs list -t snapshot -o name,creation %s", command.FileWord(d.Name)))
+	d, state, err := volumeState(ctx, host, copies, asof.Query{At: at, Consistent: marked}, name)
+	if err = cmp.Or(err, obstacle(d)); err != nil {
+		return "", state, err
 	}
 	pool, _, _ := strings.Cut(d.Name, "/")
 	clone = fmt.Sprintf("%s/tarn-device-%s", pool, state.GUID)
@@ -76,27 +71,51 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// findVolume returns the volume with a name, or else the copy of such a one.
-func findVolume(ctx context.Context, name string) (*zfs.Host, zfs.Dataset, error) {
+// findVolume returns the volume with a name, or else the copy of such a one, and after it its copies that were put aside.
+func findVolume(ctx context.Context, name string) (*zfs.Host, []zfs.Dataset, error) {
 	host, all, err := listDatasets(ctx)
-	fit := slices.DeleteFunc(slices.Clone(all), func(d zfs.Dataset) bool { return !d.Volume || d.Name != name })
-	if len(fit) == 0 {
-		fit = slices.DeleteFunc(all, func(d zfs.Dataset) bool {
-			return !d.Volume || d.Local(naming.MarkInert) == "" || properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name != name
-		})
-	}
+	var own, copies, aside []zfs.Dataset
 	var names []string
-	for _, d := range fit {
-		names = append(names, d.Name)
+	for _, d := range all {
+		isCopy := d.Local(naming.MarkInert) != "" && properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name == name
+		switch {
+		case !d.Volume:
+		case d.Name == name:
+			own = append(own, d)
+		case isCopy && !isDivergent(d):
+			copies, names = append(copies, d), append(names, d.Name)
+		case (isCopy || d.Local(naming.MarkFormer) == name) && asof.WasServed(reasonOf(d)):
+			aside = append(aside, d)
+		}
+	}
+	if own == nil {
+		own = copies
 	}
 	switch {
 	case err != nil:
-	case len(fit) == 0:
+	case len(own)+len(aside) == 0:
 		err = command.Fail(command.ExitNotFound, "this machine has no volume %s, and no copy of one", name).Next("zfs list -t volume")
-	case len(fit) > 1:
+	case len(own) > 1:
 		err = command.Usage("this machine has several copies of %s", name).Next("name one of %s", command.SomeOf(names))
-	default:
-		return host, fit[0], obstacle(fit[0])
 	}
-	return nil, zfs.Dataset{}, err
+	return host, append(own, aside...), err
+}
+
+// volumeState returns the state that a query selects among the results of findVolume, and its dataset.
+func volumeState(ctx context.Context, host *zfs.Host, copies []zfs.Dataset, q asof.Query, name string) (holder zfs.Dataset, state zfs.Version, err error) {
+	for _, d := range copies {
+		versions, err := host.Versions(ctx, d.Name)
+		if err != nil {
+			return d, state, err
+		}
+		since, _ := time.Parse(time.RFC3339, d.Local(naming.MarkSince)) // zero unless it was put aside
+		snapshots, replaced := zfs.History(versions).Snapshots(), !isDivergent(copies[0]) && isDivergent(d) && !q.At.Before(since)
+		if i := q.Pick(naming.States(snapshots, name)); i >= 0 && !replaced && snapshots[i].Creation.After(state.Creation) {
+			holder, state = d, snapshots[i]
+		}
+	}
+	if state.GUID == 0 {
+		err = command.Fail(command.ExitNotFound, "%s has no such state", copies[0].Name).Next("zfs list -t snapshot -o name,creation %s", command.FileWord(copies[0].Name))
+	}
+	return holder, state, err
 }

@@ -95,6 +95,7 @@ func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *
 		NodeID: node.id, ClusterID: "test", State: fsm, Log: s.Log, Cluster: node, Membership: node, Quorum: threeVotes{},
 		Soft: soft, Leases: s.Leases, LeaseDuration: 3 * time.Second, KeepDeleted: time.Hour, HoldReset: time.Hour, Policy: reconcile.DefaultPolicy(), Logger: slog.New(slog.DiscardHandler),
 		Authority:  api.Authority{CA: ca, CAHash: ca.Hash(), Addresses: none},
+		Upkeep:     api.Upkeep{Address: "node.example:7400", RenewEnded: time.Hour, ScrubWithin: 24 * time.Hour},
 		Gossip:     ringOfTests{},
 		Reflection: true, Audit: s.Auditor, Policies: s.policies, Behind: none, OtherRules: none,
 		Measure: func(string, string, time.Duration) {}, Count: func(string, string, int) {}, Placed: func(time.Duration) {},

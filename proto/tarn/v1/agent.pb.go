@@ -756,7 +756,9 @@ type Assignment struct {
 	// The leader may have to delete a replica of the share, and needs HistoryExtent.list.
 	ListStates bool `protobuf:"varint,440,opt,name=list_states,json=listStates,proto3" json:"list_states,omitempty"`
 	// In a group: the share's own stays, and for the group's share also those of former members.
-	Stays         []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
+	Stays []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
+	// Replica.damaged_guid.
+	DamagedGuid   uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1174,6 +1176,13 @@ func (x *Assignment) GetStays() []*MemberStay {
 		return x.Stays
 	}
 	return nil
+}
+
+func (x *Assignment) GetDamagedGuid() uint64 {
+	if x != nil {
+		return x.DamagedGuid
+	}
+	return 0
 }
 
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
@@ -1879,6 +1888,8 @@ type ReportRequest struct {
 	// The report stands for a full one: each replica that it leaves out is as the host last reported it, and its lag
 	// is no larger. Only for a leader that has answered with takes_unchanged.
 	RestUnchanged bool `protobuf:"varint,370,opt,name=rest_unchanged,json=restUnchanged,proto3" json:"rest_unchanged,omitempty"`
+	// From an off-site host.
+	OverdueBackup *OverdueBackup `protobuf:"bytes,450,opt,name=overdue_backup,json=overdueBackup,proto3" json:"overdue_backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2072,6 +2083,13 @@ func (x *ReportRequest) GetRestUnchanged() bool {
 		return x.RestUnchanged
 	}
 	return false
+}
+
+func (x *ReportRequest) GetOverdueBackup() *OverdueBackup {
+	if x != nil {
+		return x.OverdueBackup
+	}
+	return nil
 }
 
 type ReportResponse struct {
@@ -3086,7 +3104,9 @@ type PoolReport struct {
 	FreeCapacityGib  float64                `protobuf:"fixed64,3,opt,name=free_capacity_gib,json=freeCapacityGib,proto3" json:"free_capacity_gib,omitempty"`
 	Health           string                 `protobuf:"bytes,4,opt,name=health,proto3" json:"health,omitempty"`
 	// The places in this pool that stay short of space because of snapshots that may not be removed; at most 20.
-	Shortages     []*SpaceShortage `protobuf:"bytes,350,rep,name=shortages,proto3" json:"shortages,omitempty"`
+	Shortages []*SpaceShortage `protobuf:"bytes,350,rep,name=shortages,proto3" json:"shortages,omitempty"`
+	// Unset until it is known, and for storage without scrubs.
+	Integrity     *PoolIntegrity `protobuf:"bytes,450,opt,name=integrity,proto3" json:"integrity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3152,6 +3172,13 @@ func (x *PoolReport) GetHealth() string {
 func (x *PoolReport) GetShortages() []*SpaceShortage {
 	if x != nil {
 		return x.Shortages
+	}
+	return nil
+}
+
+func (x *PoolReport) GetIntegrity() *PoolIntegrity {
+	if x != nil {
+		return x.Integrity
 	}
 	return nil
 }
@@ -3289,7 +3316,10 @@ type ReplicaReport struct {
 	KeyFileMissing bool `protobuf:"varint,361,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
 	// The dataset of this copy was once the active one, and has not been received anew since. For the root of a tree it
 	// also means that each dataset below it is a member or is excluded.
-	Rejoined      bool `protobuf:"varint,440,opt,name=rejoined,proto3" json:"rejoined,omitempty"`
+	Rejoined bool `protobuf:"varint,440,opt,name=rejoined,proto3" json:"rejoined,omitempty"`
+	// The GUID of its dataset, and whether ZFS names that as damaged. Older agents do not say.
+	DatasetGuid   uint64 `protobuf:"fixed64,450,opt,name=dataset_guid,json=datasetGuid,proto3" json:"dataset_guid,omitempty"`
+	Damaged       bool   `protobuf:"varint,451,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3614,6 +3644,20 @@ func (x *ReplicaReport) GetKeyFileMissing() bool {
 func (x *ReplicaReport) GetRejoined() bool {
 	if x != nil {
 		return x.Rejoined
+	}
+	return false
+}
+
+func (x *ReplicaReport) GetDatasetGuid() uint64 {
+	if x != nil {
+		return x.DatasetGuid
+	}
+	return 0
+}
+
+func (x *ReplicaReport) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
 	}
 	return false
 }
@@ -5090,7 +5134,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xc5\x10\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xe9\x10\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -5157,7 +5201,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06backup\x18\xae\x03 \x01(\x0e2\x13.tarn.v1.BackupPartR\x06backup\x12 \n" +
 	"\vlist_states\x18\xb8\x03 \x01(\bR\n" +
 	"listStates\x12*\n" +
-	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\"c\n" +
+	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12\"\n" +
+	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -5212,7 +5257,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xb3\b\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xf3\b\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -5239,7 +5284,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
 	"\vheld_orders\x18\xd4\x02 \x03(\v2\x12.tarn.v1.HeldOrderR\n" +
 	"heldOrders\x12&\n" +
-	"\x0erest_unchanged\x18\xf2\x02 \x01(\bR\rrestUnchanged\"\xa8\x03\n" +
+	"\x0erest_unchanged\x18\xf2\x02 \x01(\bR\rrestUnchanged\x12>\n" +
+	"\x0eoverdue_backup\x18\xc2\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\"\xa8\x03\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
@@ -5318,19 +5364,20 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vPurgeReport\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04gone\x18\x02 \x01(\bR\x04gone\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xc9\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\x80\x02\n" +
 	"\n" +
 	"PoolReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x12total_capacity_gib\x18\x02 \x01(\x01R\x10totalCapacityGib\x12*\n" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
 	"\x06health\x18\x04 \x01(\tR\x06health\x125\n" +
-	"\tshortages\x18\xde\x02 \x03(\v2\x16.tarn.v1.SpaceShortageR\tshortages\"o\n" +
+	"\tshortages\x18\xde\x02 \x03(\v2\x16.tarn.v1.SpaceShortageR\tshortages\x125\n" +
+	"\tintegrity\x18\xc2\x03 \x01(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\"o\n" +
 	"\rSpaceShortage\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x83\x0e\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xc2\x0e\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -5381,7 +5428,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\x121\n" +
 	"\x14refused_revert_epoch\x18\xe8\x02 \x01(\x04R\x12refusedRevertEpoch\x12)\n" +
 	"\x10key_file_missing\x18\xe9\x02 \x01(\bR\x0ekeyFileMissing\x12\x1b\n" +
-	"\brejoined\x18\xb8\x03 \x01(\bR\brejoined\"\xe4\x01\n" +
+	"\brejoined\x18\xb8\x03 \x01(\bR\brejoined\x12\"\n" +
+	"\fdataset_guid\x18\xc2\x03 \x01(\x06R\vdatasetGuid\x12\x19\n" +
+	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
@@ -5612,23 +5661,25 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*UnknownReplica)(nil),        // 65: tarn.v1.UnknownReplica
 	(*GossipState)(nil),           // 66: tarn.v1.GossipState
 	(*HeldOrder)(nil),             // 67: tarn.v1.HeldOrder
-	(*GossipOrders)(nil),          // 68: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 69: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 70: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 71: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 72: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 73: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 74: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 75: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 76: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 77: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 78: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 79: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 80: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 81: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 82: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 83: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 84: tarn.v1.DivergentReason
+	(*OverdueBackup)(nil),         // 68: tarn.v1.OverdueBackup
+	(*GossipOrders)(nil),          // 69: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 70: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 71: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 72: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 73: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 74: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 75: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 76: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 77: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 78: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 79: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 80: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 81: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 82: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 83: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 84: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 85: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 86: tarn.v1.DivergentReason
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
@@ -5679,93 +5730,95 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	59,  // 45: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
 	44,  // 46: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
 	67,  // 47: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	21,  // 48: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	68,  // 49: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	7,   // 50: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	44,  // 51: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	59,  // 52: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	23,  // 53: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	26,  // 54: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	27,  // 55: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	28,  // 56: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	24,  // 57: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	46,  // 58: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	69,  // 59: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	70,  // 60: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	71,  // 61: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	72,  // 62: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	73,  // 63: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	25,  // 64: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	47,  // 65: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	74,  // 66: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	55,  // 67: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	59,  // 68: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	59,  // 69: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	75,  // 70: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	57,  // 71: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	55,  // 72: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	55,  // 73: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	31,  // 74: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	52,  // 75: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	59,  // 76: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 77: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	76,  // 78: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	37,  // 79: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	77,  // 80: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	38,  // 81: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	78,  // 82: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	39,  // 83: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	39,  // 84: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	64,  // 85: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	79,  // 86: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	36,  // 87: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	80,  // 88: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	35,  // 89: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	33,  // 90: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	45,  // 91: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	81,  // 92: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	34,  // 93: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	50,  // 94: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	59,  // 95: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	59,  // 96: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	59,  // 97: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	59,  // 98: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	59,  // 99: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	41,  // 100: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	41,  // 101: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	41,  // 102: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	50,  // 103: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	50,  // 104: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	50,  // 105: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	59,  // 106: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	48,  // 107: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	60,  // 108: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	59,  // 109: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	82,  // 110: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	59,  // 111: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	59,  // 112: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	82,  // 113: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	83,  // 114: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	59,  // 115: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	59,  // 116: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	61,  // 117: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	84,  // 118: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	59,  // 119: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	5,   // 120: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 121: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	19,  // 122: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	40,  // 123: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 124: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 125: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 126: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	20,  // 127: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	42,  // 128: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 129: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	125, // [125:130] is the sub-list for method output_type
-	120, // [120:125] is the sub-list for method input_type
-	120, // [120:120] is the sub-list for extension type_name
-	120, // [120:120] is the sub-list for extension extendee
-	0,   // [0:120] is the sub-list for field type_name
+	68,  // 48: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	21,  // 49: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	69,  // 50: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	7,   // 51: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	44,  // 52: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	59,  // 53: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	23,  // 54: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	26,  // 55: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	27,  // 56: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	28,  // 57: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	24,  // 58: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	46,  // 59: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	70,  // 60: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	71,  // 61: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	72,  // 62: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	73,  // 63: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	74,  // 64: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	25,  // 65: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	47,  // 66: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	75,  // 67: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	55,  // 68: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	59,  // 69: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	59,  // 70: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	76,  // 71: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	57,  // 72: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	55,  // 73: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	55,  // 74: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	31,  // 75: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	77,  // 76: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	52,  // 77: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	59,  // 78: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 79: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	78,  // 80: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	37,  // 81: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	79,  // 82: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	38,  // 83: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	80,  // 84: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	39,  // 85: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	39,  // 86: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	64,  // 87: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	81,  // 88: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	36,  // 89: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	82,  // 90: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	35,  // 91: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	33,  // 92: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	45,  // 93: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	83,  // 94: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	34,  // 95: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	50,  // 96: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	59,  // 97: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	59,  // 98: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	59,  // 99: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	59,  // 100: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	59,  // 101: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	41,  // 102: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	41,  // 103: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	41,  // 104: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	50,  // 105: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	50,  // 106: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	50,  // 107: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	59,  // 108: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	48,  // 109: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	60,  // 110: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	59,  // 111: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	84,  // 112: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	59,  // 113: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	59,  // 114: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	84,  // 115: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	85,  // 116: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	59,  // 117: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	59,  // 118: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	61,  // 119: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	86,  // 120: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	59,  // 121: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	5,   // 122: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 123: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	19,  // 124: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	40,  // 125: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 126: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 127: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 128: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	20,  // 129: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	42,  // 130: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 131: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	127, // [127:132] is the sub-list for method output_type
+	122, // [122:127] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

@@ -3167,9 +3167,12 @@ type HelloResponse struct {
 	// Newest version of the log's commands that the answering node can apply; 0 is 1.
 	CommandVersion uint32 `protobuf:"varint,9,opt,name=command_version,json=commandVersion,proto3" json:"command_version,omitempty"`
 	// SHA-256 of the authorization policy in force on the answering node.
-	RulesHash     string `protobuf:"bytes,170,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RulesHash string `protobuf:"bytes,170,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
+	// The end of the authority's certificate that the node has.
+	AuthorityEndsAt *timestamppb.Timestamp `protobuf:"bytes,450,opt,name=authority_ends_at,json=authorityEndsAt,proto3" json:"authority_ends_at,omitempty"`
+	OverdueBackup   *OverdueBackup         `protobuf:"bytes,451,opt,name=overdue_backup,json=overdueBackup,proto3" json:"overdue_backup,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HelloResponse) Reset() {
@@ -3270,6 +3273,20 @@ func (x *HelloResponse) GetRulesHash() string {
 		return x.RulesHash
 	}
 	return ""
+}
+
+func (x *HelloResponse) GetAuthorityEndsAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AuthorityEndsAt
+	}
+	return nil
+}
+
+func (x *HelloResponse) GetOverdueBackup() *OverdueBackup {
+	if x != nil {
+		return x.OverdueBackup
+	}
+	return nil
 }
 
 type GetGossipKeysRequest struct {
@@ -3995,6 +4012,68 @@ func (x *TakeOverRequest) GetOff() []string {
 	return nil
 }
 
+type RenewEndedRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in RenewRequest.
+	Csr []byte `protobuf:"bytes,1,opt,name=csr,proto3" json:"csr,omitempty"`
+	// The ended certificate as DER, and its key's signature of csr, from identity.Material.Endorse.
+	Certificate   []byte `protobuf:"bytes,2,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	Signature     []byte `protobuf:"bytes,3,opt,name=signature,proto3" json:"signature,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewEndedRequest) Reset() {
+	*x = RenewEndedRequest{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewEndedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewEndedRequest) ProtoMessage() {}
+
+func (x *RenewEndedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewEndedRequest.ProtoReflect.Descriptor instead.
+func (*RenewEndedRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *RenewEndedRequest) GetCsr() []byte {
+	if x != nil {
+		return x.Csr
+	}
+	return nil
+}
+
+func (x *RenewEndedRequest) GetCertificate() []byte {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
+}
+
+func (x *RenewEndedRequest) GetSignature() []byte {
+	if x != nil {
+		return x.Signature
+	}
+	return nil
+}
+
 var File_tarn_v1_operator_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_operator_proto_rawDesc = "" +
@@ -4261,7 +4340,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x05known\x18\x03 \x03(\v2\x13.tarn.v1.RaftServerR\x05known\x12/\n" +
 	"\bfounders\x18\x04 \x03(\v2\x13.tarn.v1.RaftServerR\bfounders\x12!\n" +
 	"\fstill_member\x18\x05 \x01(\bR\vstillMember\x12'\n" +
-	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\"\xc1\x02\n" +
+	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\"\xca\x03\n" +
 	"\rHelloResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1f\n" +
@@ -4274,7 +4353,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\aremoved\x18\b \x01(\bR\aremoved\x12'\n" +
 	"\x0fcommand_version\x18\t \x01(\rR\x0ecommandVersion\x12\x1e\n" +
 	"\n" +
-	"rules_hash\x18\xaa\x01 \x01(\tR\trulesHash\"\x16\n" +
+	"rules_hash\x18\xaa\x01 \x01(\tR\trulesHash\x12G\n" +
+	"\x11authority_ends_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x0fauthorityEndsAt\x12>\n" +
+	"\x0eoverdue_backup\x18\xc3\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\"\x16\n" +
 	"\x14GetGossipKeysRequest\"\x18\n" +
 	"\x16RotateGossipKeyRequest\"\x88\x01\n" +
 	"\x15ExchangeGossipRequest\x12\x0e\n" +
@@ -4321,7 +4402,11 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vsaid_off_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tsaidOffAt\x12(\n" +
 	"\x10said_before_boot\x18\x06 \x01(\bR\x0esaidBeforeBoot\"#\n" +
 	"\x0fTakeOverRequest\x12\x10\n" +
-	"\x03off\x18\x01 \x03(\tR\x03off*\xd7\x03\n" +
+	"\x03off\x18\x01 \x03(\tR\x03off\"e\n" +
+	"\x11RenewEndedRequest\x12\x10\n" +
+	"\x03csr\x18\x01 \x01(\fR\x03csr\x12 \n" +
+	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12\x1c\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature*\xd7\x03\n" +
 	"\x10FailoverObstacle\x12!\n" +
 	"\x1dFAILOVER_OBSTACLE_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cFAILOVER_OBSTACLE_NO_REPLICA\x10\x01\x12\x1f\n" +
@@ -4381,10 +4466,12 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x0fRotateGossipKey\x12\x1f.tarn.v1.RotateGossipKeyRequest\x1a\x13.tarn.v1.GossipKeys\x12Q\n" +
 	"\x0eExchangeGossip\x12\x1e.tarn.v1.ExchangeGossipRequest\x1a\x1f.tarn.v1.ExchangeGossipResponse\x128\n" +
 	"\aGetNode\x12\x17.tarn.v1.GetNodeRequest\x1a\x14.tarn.v1.ControlNode\x12:\n" +
-	"\bTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode2z\n" +
+	"\bTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode2\xbc\x01\n" +
 	"\vJoinService\x123\n" +
 	"\x04Join\x12\x14.tarn.v1.JoinRequest\x1a\x15.tarn.v1.JoinResponse\x126\n" +
-	"\x05Renew\x12\x15.tarn.v1.RenewRequest\x1a\x16.tarn.v1.RenewResponseB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x05Renew\x12\x15.tarn.v1.RenewRequest\x1a\x16.tarn.v1.RenewResponse\x12@\n" +
+	"\n" +
+	"RenewEnded\x12\x1a.tarn.v1.RenewEndedRequest\x1a\x16.tarn.v1.RenewResponseB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_operator_proto_rawDescOnce sync.Once
@@ -4399,7 +4486,7 @@ func file_tarn_v1_operator_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_operator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_tarn_v1_operator_proto_goTypes = []any{
 	(FailoverObstacle)(0),                 // 0: tarn.v1.FailoverObstacle
 	(*ListHostsRequest)(nil),              // 1: tarn.v1.ListHostsRequest
@@ -4456,177 +4543,183 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*ControlNode)(nil),                   // 52: tarn.v1.ControlNode
 	(*OtherNode)(nil),                     // 53: tarn.v1.OtherNode
 	(*TakeOverRequest)(nil),               // 54: tarn.v1.TakeOverRequest
-	nil,                                   // 55: tarn.v1.FailOverHostResponse.RefusalsEntry
-	(Consistency)(0),                      // 56: tarn.v1.Consistency
-	(HostState)(0),                        // 57: tarn.v1.HostState
-	(*Host)(nil),                          // 58: tarn.v1.Host
-	(*durationpb.Duration)(nil),           // 59: google.protobuf.Duration
-	(MissingProof)(0),                     // 60: tarn.v1.MissingProof
-	(*LossReport)(nil),                    // 61: tarn.v1.LossReport
-	(WaitReason)(0),                       // 62: tarn.v1.WaitReason
-	(*Pool)(nil),                          // 63: tarn.v1.Pool
-	(HostAdminState)(0),                   // 64: tarn.v1.HostAdminState
-	(*AvailabilityZone)(nil),              // 65: tarn.v1.AvailabilityZone
-	(*Problem)(nil),                       // 66: tarn.v1.Problem
-	(*ProblemCount)(nil),                  // 67: tarn.v1.ProblemCount
-	(*timestamppb.Timestamp)(nil),         // 68: google.protobuf.Timestamp
-	(*AuditRecord)(nil),                   // 69: tarn.v1.AuditRecord
-	(*AuditLink)(nil),                     // 70: tarn.v1.AuditLink
-	(*User)(nil),                          // 71: tarn.v1.User
-	(*GossipKeyring)(nil),                 // 72: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 73: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 74: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 75: tarn.v1.GetRequest
-	(*MoveSharesRequest)(nil),             // 76: tarn.v1.MoveSharesRequest
-	(*ListZonesRequest)(nil),              // 77: tarn.v1.ListZonesRequest
-	(*MoveSharesResponse)(nil),            // 78: tarn.v1.MoveSharesResponse
-	(*Empty)(nil),                         // 79: tarn.v1.Empty
-	(*ListZonesResponse)(nil),             // 80: tarn.v1.ListZonesResponse
-	(*GossipKeys)(nil),                    // 81: tarn.v1.GossipKeys
+	(*RenewEndedRequest)(nil),             // 55: tarn.v1.RenewEndedRequest
+	nil,                                   // 56: tarn.v1.FailOverHostResponse.RefusalsEntry
+	(Consistency)(0),                      // 57: tarn.v1.Consistency
+	(HostState)(0),                        // 58: tarn.v1.HostState
+	(*Host)(nil),                          // 59: tarn.v1.Host
+	(*durationpb.Duration)(nil),           // 60: google.protobuf.Duration
+	(MissingProof)(0),                     // 61: tarn.v1.MissingProof
+	(*LossReport)(nil),                    // 62: tarn.v1.LossReport
+	(WaitReason)(0),                       // 63: tarn.v1.WaitReason
+	(*Pool)(nil),                          // 64: tarn.v1.Pool
+	(HostAdminState)(0),                   // 65: tarn.v1.HostAdminState
+	(*AvailabilityZone)(nil),              // 66: tarn.v1.AvailabilityZone
+	(*Problem)(nil),                       // 67: tarn.v1.Problem
+	(*ProblemCount)(nil),                  // 68: tarn.v1.ProblemCount
+	(*timestamppb.Timestamp)(nil),         // 69: google.protobuf.Timestamp
+	(*AuditRecord)(nil),                   // 70: tarn.v1.AuditRecord
+	(*AuditLink)(nil),                     // 71: tarn.v1.AuditLink
+	(*User)(nil),                          // 72: tarn.v1.User
+	(*OverdueBackup)(nil),                 // 73: tarn.v1.OverdueBackup
+	(*GossipKeyring)(nil),                 // 74: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 75: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 76: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 77: tarn.v1.GetRequest
+	(*MoveSharesRequest)(nil),             // 78: tarn.v1.MoveSharesRequest
+	(*ListZonesRequest)(nil),              // 79: tarn.v1.ListZonesRequest
+	(*MoveSharesResponse)(nil),            // 80: tarn.v1.MoveSharesResponse
+	(*Empty)(nil),                         // 81: tarn.v1.Empty
+	(*ListZonesResponse)(nil),             // 82: tarn.v1.ListZonesResponse
+	(*GossipKeys)(nil),                    // 83: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
-	56, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
-	57, // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
-	58, // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
-	58, // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
-	59, // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
-	59, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
-	60, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
-	6,  // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
-	59, // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
-	0,  // 9: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
-	59, // 10: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	61, // 11: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	62, // 12: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
-	59, // 13: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
-	8,  // 14: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
-	5,  // 15: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
-	8,  // 16: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
-	55, // 17: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
-	56, // 18: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
-	13, // 19: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	63, // 20: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	57, // 21: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	64, // 22: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	56, // 23: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	65, // 24: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	56, // 25: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
-	18, // 26: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	59, // 27: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	66, // 28: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
-	67, // 29: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
-	59, // 30: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	52, // 31: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	59, // 32: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	18, // 33: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	59, // 34: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	68, // 35: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	56, // 36: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	69, // 37: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	70, // 38: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	59, // 39: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	59, // 40: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	56, // 41: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	33, // 42: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	68, // 43: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	68, // 44: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	71, // 45: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	56, // 46: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	71, // 47: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	18, // 48: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	18, // 49: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	18, // 50: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	72, // 51: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	73, // 52: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	74, // 53: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	72, // 54: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	68, // 55: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	18, // 56: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	53, // 57: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	68, // 58: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	75, // 59: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,  // 60: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	75, // 61: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,  // 62: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,  // 63: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,  // 64: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,  // 65: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	7,  // 66: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	76, // 67: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	76, // 68: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	76, // 69: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
-	10, // 70: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	75, // 71: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11, // 72: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	14, // 73: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	77, // 74: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	16, // 75: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	19, // 76: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	21, // 77: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	22, // 78: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	23, // 79: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	31, // 80: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	75, // 81: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	25, // 82: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	27, // 83: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	29, // 84: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	38, // 85: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	30, // 86: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	34, // 87: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	37, // 88: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	40, // 89: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	41, // 90: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	43, // 91: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	44, // 92: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	45, // 93: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	51, // 94: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	54, // 95: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	47, // 96: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	48, // 97: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	58, // 98: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,  // 99: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	58, // 100: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	58, // 101: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	58, // 102: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,  // 103: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,  // 104: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,  // 105: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	78, // 106: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	78, // 107: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	78, // 108: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	58, // 109: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	79, // 110: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	12, // 111: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	15, // 112: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	80, // 113: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	17, // 114: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	20, // 115: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	20, // 116: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	20, // 117: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	24, // 118: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	32, // 119: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	79, // 120: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	26, // 121: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	28, // 122: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	36, // 123: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	39, // 124: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	36, // 125: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	35, // 126: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	71, // 127: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	71, // 128: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	42, // 129: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	81, // 130: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	81, // 131: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	46, // 132: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	52, // 133: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	52, // 134: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	50, // 135: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	49, // 136: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	98, // [98:137] is the sub-list for method output_type
-	59, // [59:98] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	57,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
+	58,  // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
+	59,  // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
+	59,  // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
+	60,  // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
+	60,  // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
+	61,  // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
+	6,   // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
+	60,  // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
+	0,   // 9: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
+	60,  // 10: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	62,  // 11: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	63,  // 12: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
+	60,  // 13: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
+	8,   // 14: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
+	5,   // 15: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
+	8,   // 16: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
+	56,  // 17: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
+	57,  // 18: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	13,  // 19: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
+	64,  // 20: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	58,  // 21: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	65,  // 22: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	57,  // 23: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	66,  // 24: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	57,  // 25: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	18,  // 26: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
+	60,  // 27: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	67,  // 28: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	68,  // 29: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	60,  // 30: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	52,  // 31: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	60,  // 32: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	18,  // 33: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	60,  // 34: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	69,  // 35: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	57,  // 36: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	70,  // 37: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	71,  // 38: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	60,  // 39: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	60,  // 40: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	57,  // 41: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	33,  // 42: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	69,  // 43: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	69,  // 44: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	72,  // 45: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	57,  // 46: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	72,  // 47: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	18,  // 48: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	18,  // 49: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	18,  // 50: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	69,  // 51: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
+	73,  // 52: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	74,  // 53: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	75,  // 54: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	76,  // 55: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	74,  // 56: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	69,  // 57: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	18,  // 58: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	53,  // 59: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	69,  // 60: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	77,  // 61: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,   // 62: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	77,  // 63: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,   // 64: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,   // 65: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,   // 66: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,   // 67: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,   // 68: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	78,  // 69: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	78,  // 70: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	78,  // 71: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10,  // 72: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	77,  // 73: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 74: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	14,  // 75: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	79,  // 76: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	16,  // 77: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	19,  // 78: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	21,  // 79: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	22,  // 80: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	23,  // 81: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	31,  // 82: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	77,  // 83: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	25,  // 84: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	27,  // 85: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	29,  // 86: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	38,  // 87: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	30,  // 88: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	34,  // 89: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	37,  // 90: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	40,  // 91: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	41,  // 92: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	43,  // 93: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	44,  // 94: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	45,  // 95: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	51,  // 96: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	54,  // 97: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	47,  // 98: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	48,  // 99: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	55,  // 100: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	59,  // 101: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 102: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	59,  // 103: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	59,  // 104: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	59,  // 105: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 106: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 107: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 108: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	80,  // 109: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	80,  // 110: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	80,  // 111: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	59,  // 112: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	81,  // 113: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	12,  // 114: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	15,  // 115: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	82,  // 116: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	17,  // 117: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	20,  // 118: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	20,  // 119: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	20,  // 120: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	24,  // 121: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	32,  // 122: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	81,  // 123: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	26,  // 124: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	28,  // 125: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	36,  // 126: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	39,  // 127: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	36,  // 128: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	35,  // 129: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	72,  // 130: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	72,  // 131: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	42,  // 132: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	83,  // 133: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	83,  // 134: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	46,  // 135: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	52,  // 136: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	52,  // 137: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	50,  // 138: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	49,  // 139: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	49,  // 140: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	101, // [101:141] is the sub-list for method output_type
+	61,  // [61:101] is the sub-list for method input_type
+	61,  // [61:61] is the sub-list for extension type_name
+	61,  // [61:61] is the sub-list for extension extendee
+	0,   // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }
@@ -4646,7 +4739,7 @@ func file_tarn_v1_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_operator_proto_rawDesc), len(file_tarn_v1_operator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   55,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -199,6 +199,14 @@ const (
 	ProblemKind_PROBLEM_KIND_ZONE_DOWN ProblemKind = 42
 	// tarn had to put two replicas of a share into one zone.
 	ProblemKind_PROBLEM_KIND_SHARED_ZONE ProblemKind = 43
+	// The certificate authority ends within a year.
+	ProblemKind_PROBLEM_KIND_AUTHORITY_ENDS ProblemKind = 44
+	// A machine has had no backup of the control plane for two days.
+	ProblemKind_PROBLEM_KIND_BACKUP_OVERDUE ProblemKind = 45
+	// A pool has errors that cost no present data: ZFS has repaired them, or they are in copies that were put aside.
+	ProblemKind_PROBLEM_KIND_POOL_ERRORS ProblemKind = 46
+	// A pool with copies has had no clean scrub for too long.
+	ProblemKind_PROBLEM_KIND_SCRUB_OVERDUE ProblemKind = 47
 )
 
 // Enum value maps for ProblemKind.
@@ -248,6 +256,10 @@ var (
 		41: "PROBLEM_KIND_SPACE_SHORT",
 		42: "PROBLEM_KIND_ZONE_DOWN",
 		43: "PROBLEM_KIND_SHARED_ZONE",
+		44: "PROBLEM_KIND_AUTHORITY_ENDS",
+		45: "PROBLEM_KIND_BACKUP_OVERDUE",
+		46: "PROBLEM_KIND_POOL_ERRORS",
+		47: "PROBLEM_KIND_SCRUB_OVERDUE",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":        0,
@@ -294,6 +306,10 @@ var (
 		"PROBLEM_KIND_SPACE_SHORT":        41,
 		"PROBLEM_KIND_ZONE_DOWN":          42,
 		"PROBLEM_KIND_SHARED_ZONE":        43,
+		"PROBLEM_KIND_AUTHORITY_ENDS":     44,
+		"PROBLEM_KIND_BACKUP_OVERDUE":     45,
+		"PROBLEM_KIND_POOL_ERRORS":        46,
+		"PROBLEM_KIND_SCRUB_OVERDUE":      47,
 	}
 )
 
@@ -603,7 +619,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\x82\v\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\x82\f\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -649,7 +665,11 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x18PROBLEM_KIND_UNPROTECTED\x10(\x12\x1c\n" +
 	"\x18PROBLEM_KIND_SPACE_SHORT\x10)\x12\x1a\n" +
 	"\x16PROBLEM_KIND_ZONE_DOWN\x10*\x12\x1c\n" +
-	"\x18PROBLEM_KIND_SHARED_ZONE\x10+B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x18PROBLEM_KIND_SHARED_ZONE\x10+\x12\x1f\n" +
+	"\x1bPROBLEM_KIND_AUTHORITY_ENDS\x10,\x12\x1f\n" +
+	"\x1bPROBLEM_KIND_BACKUP_OVERDUE\x10-\x12\x1c\n" +
+	"\x18PROBLEM_KIND_POOL_ERRORS\x10.\x12\x1e\n" +
+	"\x1aPROBLEM_KIND_SCRUB_OVERDUE\x10/B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

@@ -7610,6 +7610,120 @@ func (x *PurgeDivergentCopyRequest) GetReason() string {
 	return ""
 }
 
+type MendReplicaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MendReplicaRequest) Reset() {
+	*x = MendReplicaRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MendReplicaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MendReplicaRequest) ProtoMessage() {}
+
+func (x *MendReplicaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MendReplicaRequest.ProtoReflect.Descriptor instead.
+func (*MendReplicaRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *MendReplicaRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *MendReplicaRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type MendReplicaResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The names of the share, or of the members, that are sent anew.
+	Names []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	// The most that this needs, and the free space of the pool.
+	NeededBytes   int64 `protobuf:"varint,2,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
+	FreeBytes     int64 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MendReplicaResponse) Reset() {
+	*x = MendReplicaResponse{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MendReplicaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MendReplicaResponse) ProtoMessage() {}
+
+func (x *MendReplicaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MendReplicaResponse.ProtoReflect.Descriptor instead.
+func (*MendReplicaResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{98}
+}
+
+func (x *MendReplicaResponse) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *MendReplicaResponse) GetNeededBytes() int64 {
+	if x != nil {
+		return x.NeededBytes
+	}
+	return 0
+}
+
+func (x *MendReplicaResponse) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
 var File_tarn_v1_shares_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_shares_proto_rawDesc = "" +
@@ -8298,7 +8412,15 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x19PurgeDivergentCopyRequest\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason*_\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"=\n" +
+	"\x12MendReplicaRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"m\n" +
+	"\x13MendReplicaResponse\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\x12!\n" +
+	"\fneeded_bytes\x18\x02 \x01(\x03R\vneededBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x03 \x01(\x03R\tfreeBytes*_\n" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x15\n" +
@@ -8366,7 +8488,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\x82\x11\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xcc\x11\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -8388,7 +8510,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0eSetReplicaKeep\x12\x1e.tarn.v1.SetReplicaKeepRequest\x1a\x10.tarn.v1.Replica\x12H\n" +
 	"\x11SetReplicaOffsite\x12!.tarn.v1.SetReplicaOffsiteRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
 	"\x0eRecoverReplica\x12\x1e.tarn.v1.RecoverReplicaRequest\x1a\x10.tarn.v1.Replica\x12A\n" +
-	"\rRecoverShares\x12\x1d.tarn.v1.RecoverSharesRequest\x1a\x11.tarn.v1.Recovery\x12N\n" +
+	"\rRecoverShares\x12\x1d.tarn.v1.RecoverSharesRequest\x1a\x11.tarn.v1.Recovery\x12H\n" +
+	"\vMendReplica\x12\x1b.tarn.v1.MendReplicaRequest\x1a\x1c.tarn.v1.MendReplicaResponse\x12N\n" +
 	"\rCheckRecovery\x12\x1d.tarn.v1.CheckRecoveryRequest\x1a\x1e.tarn.v1.CheckRecoveryResponse\x12W\n" +
 	"\x1aListReplicaExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12`\n" +
 	"\x13ListDivergentCopies\x12#.tarn.v1.ListDivergentCopiesRequest\x1a$.tarn.v1.ListDivergentCopiesResponse\x12N\n" +
@@ -8451,7 +8574,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
@@ -8554,181 +8677,183 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*PurgeUnknownReplicaRequest)(nil),    // 98: tarn.v1.PurgeUnknownReplicaRequest
 	(*GetDivergentCopyRequest)(nil),       // 99: tarn.v1.GetDivergentCopyRequest
 	(*PurgeDivergentCopyRequest)(nil),     // 100: tarn.v1.PurgeDivergentCopyRequest
-	nil,                                   // 101: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 102: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 103: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 104: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 105: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 106: tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	nil,                                   // 107: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 108: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 109: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 110: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 111: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 112: tarn.v1.RecoveredShare.RecordedEntry
-	nil,                                   // 113: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 114: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 115: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 116: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 117: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 118: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 119: tarn.v1.Tree
-	(*WantedCopy)(nil),                    // 120: tarn.v1.WantedCopy
-	(*durationpb.Duration)(nil),           // 121: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 122: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 123: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 124: tarn.v1.Share
-	(*AccessRule)(nil),                    // 125: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 126: tarn.v1.Replica
-	(Status)(0),                           // 127: tarn.v1.Status
-	(*FieldViolation)(nil),                // 128: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 129: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 130: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 131: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 132: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 133: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 134: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 135: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 136: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 137: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 138: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 139: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 140: tarn.v1.LockAction
-	(*Lock)(nil),                          // 141: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 142: tarn.v1.UserMessage
-	(*Host)(nil),                          // 143: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 144: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 145: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 146: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 147: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 148: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 149: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 150: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 151: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 152: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 153: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 154: tarn.v1.DivergentDetail
+	(*MendReplicaRequest)(nil),            // 101: tarn.v1.MendReplicaRequest
+	(*MendReplicaResponse)(nil),           // 102: tarn.v1.MendReplicaResponse
+	nil,                                   // 103: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 104: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 105: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 106: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 107: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 108: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 109: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 110: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 111: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 112: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 113: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 114: tarn.v1.RecoveredShare.RecordedEntry
+	nil,                                   // 115: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 116: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 117: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 118: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 119: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 120: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 121: tarn.v1.Tree
+	(*WantedCopy)(nil),                    // 122: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 123: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 124: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 125: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 126: tarn.v1.Share
+	(*AccessRule)(nil),                    // 127: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 128: tarn.v1.Replica
+	(Status)(0),                           // 129: tarn.v1.Status
+	(*FieldViolation)(nil),                // 130: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 131: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 132: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 133: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 134: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 135: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 136: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 137: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 138: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 139: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 140: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 141: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 142: tarn.v1.LockAction
+	(*Lock)(nil),                          // 143: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 144: tarn.v1.UserMessage
+	(*Host)(nil),                          // 145: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 146: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 147: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 148: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 149: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 150: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 151: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 152: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 153: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 154: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 155: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 156: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	101, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	103, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	117, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	102, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	103, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	104, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	118, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	105, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	119, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	106, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	120, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	119, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	104, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	105, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	106, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	120, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	107, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	121, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	108, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	122, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
 	14,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	121, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	107, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	121, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	122, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	123, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	122, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	121, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	123, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	109, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	123, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	124, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	125, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	124, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	123, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
 	18,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
 	20,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	124, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	125, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	126, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	126, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	127, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	128, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
 	17,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	0,   // 26: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	127, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	108, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	124, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	129, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	110, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	126, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
 	24,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
 	1,   // 31: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	109, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	124, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	111, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	126, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
 	28,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
 	29,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	128, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	130, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
 	30,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
 	0,   // 38: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
 	28,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	118, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	110, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	127, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	129, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	130, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	111, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	131, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	131, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	118, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	120, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	112, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	129, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	131, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	132, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	113, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	133, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	133, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	120, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
 	48,  // 49: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
 	50,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
 	2,   // 51: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	118, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	112, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	118, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	120, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	114, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	120, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
 	49,  // 55: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	132, // 56: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	134, // 56: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
 	3,   // 57: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	118, // 58: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	120, // 58: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
 	0,   // 59: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	129, // 60: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	127, // 61: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	126, // 62: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	133, // 63: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	121, // 64: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	126, // 65: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	134, // 66: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	133, // 67: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	131, // 60: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	129, // 61: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	128, // 62: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	135, // 63: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	123, // 64: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	128, // 65: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	136, // 66: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	135, // 67: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
 	0,   // 68: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
 	0,   // 69: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	135, // 70: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	113, // 71: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	118, // 72: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	114, // 73: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	137, // 70: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	115, // 71: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	120, // 72: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	116, // 73: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
 	0,   // 74: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	127, // 75: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	136, // 76: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	137, // 77: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	129, // 75: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	138, // 76: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	139, // 77: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
 	0,   // 78: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	138, // 79: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	139, // 80: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	115, // 81: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	140, // 82: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	140, // 83: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	140, // 79: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	141, // 80: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	117, // 81: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	142, // 82: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	142, // 83: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
 	0,   // 84: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	141, // 85: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	140, // 86: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	143, // 85: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	142, // 86: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
 	0,   // 87: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	125, // 88: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	139, // 89: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	137, // 90: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	116, // 91: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	127, // 88: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	141, // 89: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	139, // 90: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	118, // 91: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
 	0,   // 92: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	142, // 93: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	121, // 94: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	144, // 93: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	123, // 94: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
 	86,  // 95: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	118, // 96: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	124, // 97: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	126, // 98: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	136, // 99: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	142, // 100: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	143, // 101: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	121, // 102: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	120, // 96: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	126, // 97: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	128, // 98: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	138, // 99: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	144, // 100: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	145, // 101: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	123, // 102: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
 	89,  // 103: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	121, // 104: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	129, // 105: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	144, // 106: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	118, // 107: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	121, // 108: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	145, // 109: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	123, // 104: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	131, // 105: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	146, // 106: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	120, // 107: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	123, // 108: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	147, // 109: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
 	92,  // 110: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	146, // 111: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	148, // 111: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
 	0,   // 112: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	147, // 113: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	149, // 113: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	0,   // 114: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	148, // 115: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	121, // 116: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	149, // 117: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	150, // 118: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	150, // 115: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	123, // 116: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	151, // 117: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	152, // 118: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
 	6,   // 119: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
 	5,   // 120: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
 	7,   // 121: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
@@ -8782,133 +8907,135 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	44,  // 169: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
 	45,  // 170: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
 	46,  // 171: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	151, // 172: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	5,   // 173: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	93,  // 174: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	99,  // 175: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	100, // 176: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	95,  // 177: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	97,  // 178: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	97,  // 179: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	98,  // 180: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	63,  // 181: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	5,   // 182: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	66,  // 183: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	68,  // 184: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	69,  // 185: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	64,  // 186: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	65,  // 187: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	40,  // 188: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	5,   // 189: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	70,  // 190: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	72,  // 191: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	5,   // 192: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	77,  // 193: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	79,  // 194: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	5,   // 195: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	73,  // 196: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	5,   // 197: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	74,  // 198: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	76,  // 199: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	5,   // 200: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	80,  // 201: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	152, // 202: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	80,  // 203: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	5,   // 204: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	82,  // 205: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	5,   // 206: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	84,  // 207: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	117, // 208: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	117, // 209: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	8,   // 210: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	117, // 211: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	4,   // 212: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	117, // 213: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	117, // 214: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	117, // 215: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	117, // 216: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	32,  // 217: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	32,  // 218: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	124, // 219: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	124, // 220: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	23,  // 221: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	124, // 222: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	27,  // 223: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	4,   // 224: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	124, // 225: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	124, // 226: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	124, // 227: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	124, // 228: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	124, // 229: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	124, // 230: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	124, // 231: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	124, // 232: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	17,  // 233: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	19,  // 234: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	124, // 235: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	124, // 236: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	124, // 237: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	42,  // 238: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	88,  // 239: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	91,  // 240: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	126, // 241: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	126, // 242: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	53,  // 243: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	55,  // 244: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	56,  // 245: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	135, // 246: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	59,  // 247: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	126, // 248: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	126, // 249: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	126, // 250: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	126, // 251: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	4,   // 252: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	17,  // 253: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	126, // 254: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	126, // 255: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	126, // 256: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	126, // 257: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	126, // 258: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	126, // 259: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	47,  // 260: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	153, // 261: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	42,  // 262: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	94,  // 263: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	154, // 264: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	147, // 265: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	96,  // 266: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	126, // 267: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	124, // 268: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	148, // 269: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	136, // 270: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	136, // 271: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	67,  // 272: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	136, // 273: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	4,   // 274: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	136, // 275: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	136, // 276: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	136, // 277: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	138, // 278: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	71,  // 279: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	125, // 280: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	125, // 281: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	78,  // 282: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	125, // 283: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	4,   // 284: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	141, // 285: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	141, // 286: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	75,  // 287: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	141, // 288: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	4,   // 289: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	81,  // 290: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	81,  // 291: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	4,   // 292: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	142, // 293: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	83,  // 294: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	4,   // 295: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	85,  // 296: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	208, // [208:297] is the sub-list for method output_type
-	119, // [119:208] is the sub-list for method input_type
+	101, // 172: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	153, // 173: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	5,   // 174: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	93,  // 175: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	99,  // 176: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	100, // 177: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	95,  // 178: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	97,  // 179: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	97,  // 180: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	98,  // 181: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	63,  // 182: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	5,   // 183: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	66,  // 184: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	68,  // 185: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	69,  // 186: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	64,  // 187: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	65,  // 188: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	40,  // 189: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	5,   // 190: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	70,  // 191: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	72,  // 192: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	5,   // 193: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	77,  // 194: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	79,  // 195: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	5,   // 196: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	73,  // 197: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	5,   // 198: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	74,  // 199: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	76,  // 200: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	5,   // 201: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	80,  // 202: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	154, // 203: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	80,  // 204: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	5,   // 205: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	82,  // 206: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	5,   // 207: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	84,  // 208: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	119, // 209: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	119, // 210: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	8,   // 211: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	119, // 212: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	4,   // 213: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	119, // 214: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	119, // 215: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	119, // 216: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	119, // 217: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	32,  // 218: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	32,  // 219: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	126, // 220: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	126, // 221: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	23,  // 222: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	126, // 223: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	27,  // 224: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	4,   // 225: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	126, // 226: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	126, // 227: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	126, // 228: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	126, // 229: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	126, // 230: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	126, // 231: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	126, // 232: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	126, // 233: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	17,  // 234: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	19,  // 235: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	126, // 236: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	126, // 237: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	126, // 238: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	42,  // 239: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	88,  // 240: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	91,  // 241: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	128, // 242: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	128, // 243: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	53,  // 244: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	55,  // 245: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	56,  // 246: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	137, // 247: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	59,  // 248: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	128, // 249: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	128, // 250: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	128, // 251: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	128, // 252: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	4,   // 253: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	17,  // 254: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	128, // 255: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	128, // 256: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	128, // 257: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	128, // 258: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	128, // 259: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	128, // 260: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	47,  // 261: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	102, // 262: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	155, // 263: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	42,  // 264: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	94,  // 265: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	156, // 266: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	149, // 267: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	96,  // 268: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	128, // 269: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	126, // 270: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	150, // 271: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	138, // 272: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	138, // 273: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	67,  // 274: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	138, // 275: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	4,   // 276: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	138, // 277: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	138, // 278: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	138, // 279: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	140, // 280: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	71,  // 281: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	127, // 282: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	127, // 283: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	78,  // 284: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	127, // 285: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	4,   // 286: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	143, // 287: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	143, // 288: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	75,  // 289: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	143, // 290: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	4,   // 291: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	81,  // 292: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	81,  // 293: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	4,   // 294: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	144, // 295: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	83,  // 296: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	4,   // 297: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	85,  // 298: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	209, // [209:299] is the sub-list for method output_type
+	119, // [119:209] is the sub-list for method input_type
 	119, // [119:119] is the sub-list for extension type_name
 	119, // [119:119] is the sub-list for extension extendee
 	0,   // [0:119] is the sub-list for field type_name
@@ -8939,7 +9066,7 @@ func file_tarn_v1_shares_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   113,
+			NumMessages:   115,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

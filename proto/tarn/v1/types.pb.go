@@ -1109,6 +1109,8 @@ const (
 	DivergentReason_DIVERGENT_REASON_FORKED DivergentReason = 5
 	// Another replica has taken its place in a writable share.
 	DivergentReason_DIVERGENT_REASON_REPLACED DivergentReason = 6
+	// It had data that could not be read, and MendReplica has made a new copy.
+	DivergentReason_DIVERGENT_REASON_DAMAGED DivergentReason = 7
 )
 
 // Enum value maps for DivergentReason.
@@ -1121,6 +1123,7 @@ var (
 		4: "DIVERGENT_REASON_MODIFIED",
 		5: "DIVERGENT_REASON_FORKED",
 		6: "DIVERGENT_REASON_REPLACED",
+		7: "DIVERGENT_REASON_DAMAGED",
 	}
 	DivergentReason_value = map[string]int32{
 		"DIVERGENT_REASON_UNSPECIFIED": 0,
@@ -1130,6 +1133,7 @@ var (
 		"DIVERGENT_REASON_MODIFIED":    4,
 		"DIVERGENT_REASON_FORKED":      5,
 		"DIVERGENT_REASON_REPLACED":    6,
+		"DIVERGENT_REASON_DAMAGED":     7,
 	}
 )
 
@@ -1893,6 +1897,63 @@ func (x HeldOrderKind) Number() protoreflect.EnumNumber {
 // Deprecated: Use HeldOrderKind.Descriptor instead.
 func (HeldOrderKind) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+}
+
+// Where the permanent errors of a pool are. The highest value that applies counts.
+type DataErrors int32
+
+const (
+	// There are none.
+	DataErrors_DATA_ERRORS_UNSPECIFIED DataErrors = 0
+	// In divergent copies.
+	DataErrors_DATA_ERRORS_ASIDE DataErrors = 1
+	// In datasets that ZFS names.
+	DataErrors_DATA_ERRORS_NAMED DataErrors = 2
+	// Anywhere: ZFS does not name the dataset.
+	DataErrors_DATA_ERRORS_UNNAMED DataErrors = 3
+)
+
+// Enum value maps for DataErrors.
+var (
+	DataErrors_name = map[int32]string{
+		0: "DATA_ERRORS_UNSPECIFIED",
+		1: "DATA_ERRORS_ASIDE",
+		2: "DATA_ERRORS_NAMED",
+		3: "DATA_ERRORS_UNNAMED",
+	}
+	DataErrors_value = map[string]int32{
+		"DATA_ERRORS_UNSPECIFIED": 0,
+		"DATA_ERRORS_ASIDE":       1,
+		"DATA_ERRORS_NAMED":       2,
+		"DATA_ERRORS_UNNAMED":     3,
+	}
+)
+
+func (x DataErrors) Enum() *DataErrors {
+	p := new(DataErrors)
+	*p = x
+	return p
+}
+
+func (x DataErrors) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DataErrors) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[29].Descriptor()
+}
+
+func (DataErrors) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[29]
+}
+
+func (x DataErrors) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DataErrors.Descriptor instead.
+func (DataErrors) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 // ShareType is a named set of extra specs that the scheduler and the share follow.
@@ -4593,6 +4654,10 @@ type Replica struct {
 	DisplacedInEpoch uint64 `protobuf:"varint,443,opt,name=displaced_in_epoch,json=displacedInEpoch,proto3" json:"displaced_in_epoch,omitempty"`
 	// Output only, in GetReplica, for operators: why a spare stays, or why a move is not complete.
 	PlacementWait string `protobuf:"bytes,444,opt,name=placement_wait,json=placementWait,proto3" json:"placement_wait,omitempty"`
+	// Output only: that of its pool, if known.
+	Integrity *PoolIntegrity `protobuf:"bytes,450,opt,name=integrity,proto3" json:"integrity,omitempty"`
+	// The GUID of the dataset that MendReplica has last ordered to be put aside.
+	DamagedGuid   uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4940,6 +5005,20 @@ func (x *Replica) GetPlacementWait() string {
 		return x.PlacementWait
 	}
 	return ""
+}
+
+func (x *Replica) GetIntegrity() *PoolIntegrity {
+	if x != nil {
+		return x.Integrity
+	}
+	return nil
+}
+
+func (x *Replica) GetDamagedGuid() uint64 {
+	if x != nil {
+		return x.DamagedGuid
+	}
+	return 0
 }
 
 // FormerKeep is a retention policy that has been replaced.
@@ -5908,7 +5987,9 @@ type DivergentCopy struct {
 	FormerDataset string          `protobuf:"bytes,360,opt,name=former_dataset,json=formerDataset,proto3" json:"former_dataset,omitempty"`
 	Reason        DivergentReason `protobuf:"varint,361,opt,name=reason,proto3,enum=tarn.v1.DivergentReason" json:"reason,omitempty"`
 	// The group to which its share belongs, or belonged.
-	GroupId       string `protobuf:"bytes,362,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId string `protobuf:"bytes,362,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	// It is of a backup.
+	Backup        bool `protobuf:"varint,450,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6046,6 +6127,13 @@ func (x *DivergentCopy) GetGroupId() string {
 		return x.GroupId
 	}
 	return ""
+}
+
+func (x *DivergentCopy) GetBackup() bool {
+	if x != nil {
+		return x.Backup
+	}
+	return false
 }
 
 // PurgeOrder is an operator's decision that a divergent copy may be destroyed. It
@@ -6206,7 +6294,9 @@ type DivergentDetail struct {
 	Snapshots []*DivergentSnapshot `protobuf:"bytes,3,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	Total     int32                `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	// Instructions for reading the data on the host, one step per entry.
-	Reading       []string `protobuf:"bytes,5,rep,name=reading,proto3" json:"reading,omitempty"`
+	Reading []string `protobuf:"bytes,5,rep,name=reading,proto3" json:"reading,omitempty"`
+	// The time of its first snapshot, which may not be listed.
+	OldestAt      *timestamppb.Timestamp `protobuf:"bytes,450,opt,name=oldest_at,json=oldestAt,proto3" json:"oldest_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6272,6 +6362,13 @@ func (x *DivergentDetail) GetTotal() int32 {
 func (x *DivergentDetail) GetReading() []string {
 	if x != nil {
 		return x.Reading
+	}
+	return nil
+}
+
+func (x *DivergentDetail) GetOldestAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OldestAt
 	}
 	return nil
 }
@@ -7620,7 +7717,11 @@ type Host struct {
 	// copies get no spares.
 	Evacuated bool `protobuf:"varint,440,opt,name=evacuated,proto3" json:"evacuated,omitempty"`
 	// Output only, in a dry run of DrainHost or ReplaceHost: where each replica would go.
-	DrainMoves    []*PlannedMove `protobuf:"bytes,441,rep,name=drain_moves,json=drainMoves,proto3" json:"drain_moves,omitempty"`
+	DrainMoves []*PlannedMove `protobuf:"bytes,441,rep,name=drain_moves,json=drainMoves,proto3" json:"drain_moves,omitempty"`
+	// Output only: the end of the certificate that the host has last reported.
+	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,450,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
+	// Output only: as last reported for each pool, also for disks that are away.
+	Integrity     []*PoolIntegrity `protobuf:"bytes,451,rep,name=integrity,proto3" json:"integrity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7889,6 +7990,20 @@ func (x *Host) GetEvacuated() bool {
 func (x *Host) GetDrainMoves() []*PlannedMove {
 	if x != nil {
 		return x.DrainMoves
+	}
+	return nil
+}
+
+func (x *Host) GetCertificateEndsAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CertificateEndsAt
+	}
+	return nil
+}
+
+func (x *Host) GetIntegrity() []*PoolIntegrity {
+	if x != nil {
+		return x.Integrity
 	}
 	return nil
 }
@@ -11075,6 +11190,141 @@ func (x *CheckRecoveryResponse) GetMissing() []string {
 	return nil
 }
 
+// The knowledge of ZFS about whether the data of a pool can be read.
+type PoolIntegrity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Operators only.
+	Pool string `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Guid string `protobuf:"bytes,2,opt,name=guid,proto3" json:"guid,omitempty"`
+	// The end of the last scrub that found no data error, if one is known.
+	CleanScrubAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=clean_scrub_at,json=cleanScrubAt,proto3" json:"clean_scrub_at,omitempty"`
+	DataErrors   DataErrors             `protobuf:"varint,4,opt,name=data_errors,json=dataErrors,proto3,enum=tarn.v1.DataErrors" json:"data_errors,omitempty"`
+	// A disk has returned wrong data since the last `zpool clear`.
+	ChecksumErrors bool `protobuf:"varint,5,opt,name=checksum_errors,json=checksumErrors,proto3" json:"checksum_errors,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PoolIntegrity) Reset() {
+	*x = PoolIntegrity{}
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PoolIntegrity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PoolIntegrity) ProtoMessage() {}
+
+func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PoolIntegrity.ProtoReflect.Descriptor instead.
+func (*PoolIntegrity) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *PoolIntegrity) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *PoolIntegrity) GetGuid() string {
+	if x != nil {
+		return x.Guid
+	}
+	return ""
+}
+
+func (x *PoolIntegrity) GetCleanScrubAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CleanScrubAt
+	}
+	return nil
+}
+
+func (x *PoolIntegrity) GetDataErrors() DataErrors {
+	if x != nil {
+		return x.DataErrors
+	}
+	return DataErrors_DATA_ERRORS_UNSPECIFIED
+}
+
+func (x *PoolIntegrity) GetChecksumErrors() bool {
+	if x != nil {
+		return x.ChecksumErrors
+	}
+	return false
+}
+
+// Backups of the control plane that have failed for two days.
+type OverdueBackup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time of the newest one, or of the first attempt.
+	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
+	// May be empty.
+	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OverdueBackup) Reset() {
+	*x = OverdueBackup{}
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OverdueBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OverdueBackup) ProtoMessage() {}
+
+func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OverdueBackup.ProtoReflect.Descriptor instead.
+func (*OverdueBackup) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *OverdueBackup) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *OverdueBackup) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -11368,7 +11618,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xc9\x0f\n" +
+	"replicated\"\xa4\x10\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -11422,7 +11672,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"moves_from\x18\xb9\x03 \x01(\tR\tmovesFrom\x12\"\n" +
 	"\fwanted_zones\x18\xba\x03 \x01(\x05R\vwantedZones\x12-\n" +
 	"\x12displaced_in_epoch\x18\xbb\x03 \x01(\x04R\x10displacedInEpoch\x12&\n" +
-	"\x0eplacement_wait\x18\xbc\x03 \x01(\tR\rplacementWait\x1a;\n" +
+	"\x0eplacement_wait\x18\xbc\x03 \x01(\tR\rplacementWait\x125\n" +
+	"\tintegrity\x18\xc2\x03 \x01(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12\"\n" +
+	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
@@ -11513,7 +11765,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"freedBytes\x12:\n" +
 	"\vlast_run_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tlastRunAt\x12\x19\n" +
 	"\amembers\x18\xde\x02 \x01(\x05R\amembers\x12*\n" +
-	"\x10member_snapshots\x18\xdf\x02 \x01(\x05R\x0fmemberSnapshots\"\xef\x03\n" +
+	"\x10member_snapshots\x18\xdf\x02 \x01(\x05R\x0fmemberSnapshots\"\x88\x04\n" +
 	"\rDivergentCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1d\n" +
@@ -11532,7 +11784,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05purge\x18+ \x01(\v2\x13.tarn.v1.PurgeOrderR\x05purge\x12&\n" +
 	"\x0eformer_dataset\x18\xe8\x02 \x01(\tR\rformerDataset\x121\n" +
 	"\x06reason\x18\xe9\x02 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x06reason\x12\x1a\n" +
-	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\"\x84\x03\n" +
+	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\x12\x17\n" +
+	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\"\x84\x03\n" +
 	"\n" +
 	"PurgeOrder\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
@@ -11549,13 +11802,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05epoch\x18\x97\x01 \x01(\x04R\x05epoch\x12 \n" +
 	"\vkeep_unsent\x18\x98\x01 \x01(\bR\n" +
 	"keepUnsent\x12\x17\n" +
-	"\x06source\x18\xae\x03 \x01(\bR\x06source\"\xbf\x01\n" +
+	"\x06source\x18\xae\x03 \x01(\bR\x06source\"\xf9\x01\n" +
 	"\x0fDivergentDetail\x12*\n" +
 	"\x04copy\x18\x01 \x01(\v2\x16.tarn.v1.DivergentCopyR\x04copy\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x128\n" +
 	"\tsnapshots\x18\x03 \x03(\v2\x1a.tarn.v1.DivergentSnapshotR\tsnapshots\x12\x14\n" +
 	"\x05total\x18\x04 \x01(\x05R\x05total\x12\x18\n" +
-	"\areading\x18\x05 \x03(\tR\areading\"\xa4\x01\n" +
+	"\areading\x18\x05 \x03(\tR\areading\x128\n" +
+	"\toldest_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\boldestAt\"\xa4\x01\n" +
 	"\x11DivergentSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x129\n" +
@@ -11711,7 +11965,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xa7\f\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xab\r\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -11753,7 +12007,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\aoffsite\x18\xd4\x02 \x01(\bR\aoffsite\x12\x1d\n" +
 	"\tevacuated\x18\xb8\x03 \x01(\bR\tevacuated\x126\n" +
 	"\vdrain_moves\x18\xb9\x03 \x03(\v2\x14.tarn.v1.PlannedMoveR\n" +
-	"drainMoves\x1a?\n" +
+	"drainMoves\x12K\n" +
+	"\x13certificate_ends_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x125\n" +
+	"\tintegrity\x18\xc3\x03 \x03(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
@@ -12088,7 +12344,17 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12+\n" +
 	"\x05state\x18\x02 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x05state\"1\n" +
 	"\x15CheckRecoveryResponse\x12\x18\n" +
-	"\amissing\x18\x01 \x03(\tR\amissing*\xf9\x04\n" +
+	"\amissing\x18\x01 \x03(\tR\amissing\"\xd8\x01\n" +
+	"\rPoolIntegrity\x12\x12\n" +
+	"\x04pool\x18\x01 \x01(\tR\x04pool\x12\x12\n" +
+	"\x04guid\x18\x02 \x01(\tR\x04guid\x12@\n" +
+	"\x0eclean_scrub_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\fcleanScrubAt\x124\n" +
+	"\vdata_errors\x18\x04 \x01(\x0e2\x13.tarn.v1.DataErrorsR\n" +
+	"dataErrors\x12'\n" +
+	"\x0fchecksum_errors\x18\x05 \x01(\bR\x0echecksumErrors\"W\n" +
+	"\rOverdueBackup\x120\n" +
+	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -12239,7 +12505,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x18RETENTION_REASON_AWAITED\x10\f\x12\x1e\n" +
 	"\x1aRETENTION_REASON_HOLD_TIME\x10\r\x12\"\n" +
 	"\x1eRETENTION_REASON_FORMER_POLICY\x10\x0e\x12\x1c\n" +
-	"\x18RETENTION_REASON_EARLIER\x10\x0f*\xeb\x01\n" +
+	"\x18RETENTION_REASON_EARLIER\x10\x0f*\x89\x02\n" +
 	"\x0fDivergentReason\x12 \n" +
 	"\x1cDIVERGENT_REASON_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19DIVERGENT_REASON_FAILOVER\x10\x01\x12\x1b\n" +
@@ -12247,7 +12513,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x1bDIVERGENT_REASON_LEFT_GROUP\x10\x03\x12\x1d\n" +
 	"\x19DIVERGENT_REASON_MODIFIED\x10\x04\x12\x1b\n" +
 	"\x17DIVERGENT_REASON_FORKED\x10\x05\x12\x1d\n" +
-	"\x19DIVERGENT_REASON_REPLACED\x10\x06*U\n" +
+	"\x19DIVERGENT_REASON_REPLACED\x10\x06\x12\x1c\n" +
+	"\x18DIVERGENT_REASON_DAMAGED\x10\a*U\n" +
 	"\vAccessLevel\x12\x1c\n" +
 	"\x18ACCESS_LEVEL_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fACCESS_LEVEL_RW\x10\x01\x12\x13\n" +
@@ -12320,7 +12587,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x18HELD_ORDER_KIND_DELETION\x10\x01\x12\x1a\n" +
 	"\x16HELD_ORDER_KIND_POLICY\x10\x02\x12\x19\n" +
 	"\x15HELD_ORDER_KIND_PURGE\x10\x03\x12\x1c\n" +
-	"\x18HELD_ORDER_KIND_SNAPSHOT\x10\x04B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x18HELD_ORDER_KIND_SNAPSHOT\x10\x04*p\n" +
+	"\n" +
+	"DataErrors\x12\x1b\n" +
+	"\x17DATA_ERRORS_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11DATA_ERRORS_ASIDE\x10\x01\x12\x15\n" +
+	"\x11DATA_ERRORS_NAMED\x10\x02\x12\x17\n" +
+	"\x13DATA_ERRORS_UNNAMED\x10\x03B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_types_proto_rawDescOnce sync.Once
@@ -12334,8 +12607,8 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 30)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -12366,326 +12639,336 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(PromotionStepKind)(0),        // 26: tarn.v1.PromotionStepKind
 	(PromotionOutcome)(0),         // 27: tarn.v1.PromotionOutcome
 	(HeldOrderKind)(0),            // 28: tarn.v1.HeldOrderKind
-	(*ShareType)(nil),             // 29: tarn.v1.ShareType
-	(*Share)(nil),                 // 30: tarn.v1.Share
-	(*WantedCopy)(nil),            // 31: tarn.v1.WantedCopy
-	(*Mirror)(nil),                // 32: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 33: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 34: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 35: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 36: tarn.v1.HistoryExtent
-	(*StateList)(nil),             // 37: tarn.v1.StateList
-	(*HistoryState)(nil),          // 38: tarn.v1.HistoryState
-	(*Serving)(nil),               // 39: tarn.v1.Serving
-	(*Fencing)(nil),               // 40: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 41: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 42: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 43: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 44: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 45: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 46: tarn.v1.Consent
-	(*LossReport)(nil),            // 47: tarn.v1.LossReport
-	(*Loss)(nil),                  // 48: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 49: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 50: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 51: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 52: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 53: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 54: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 55: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 56: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 57: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 58: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 59: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 60: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 61: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 62: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 63: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 64: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 65: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 66: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 67: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 68: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 69: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 70: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 71: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 72: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 73: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 74: tarn.v1.Host
-	(*DrainTarget)(nil),           // 75: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 76: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 77: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 78: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 79: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 80: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 81: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 82: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 83: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 84: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 85: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 86: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 87: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 88: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 89: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 90: tarn.v1.AuditLink
-	(*User)(nil),                  // 91: tarn.v1.User
-	(*Lock)(nil),                  // 92: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 93: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 94: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 95: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 96: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 97: tarn.v1.NextStep
-	(*Tree)(nil),                  // 98: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 99: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 100: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 101: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 102: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 103: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 104: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 105: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 106: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 107: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 108: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 109: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 110: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 111: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 112: tarn.v1.CheckRecoveryResponse
-	nil,                           // 113: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 114: tarn.v1.Share.MetadataEntry
-	nil,                           // 115: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 116: tarn.v1.Replica.MetadataEntry
-	nil,                           // 117: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 118: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 119: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 120: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 121: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 122: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 123: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 124: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 125: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 126: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 127: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 128: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 129: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 130: tarn.v1.PlannedMove
+	(DataErrors)(0),               // 29: tarn.v1.DataErrors
+	(*ShareType)(nil),             // 30: tarn.v1.ShareType
+	(*Share)(nil),                 // 31: tarn.v1.Share
+	(*WantedCopy)(nil),            // 32: tarn.v1.WantedCopy
+	(*Mirror)(nil),                // 33: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 34: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 35: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 36: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 37: tarn.v1.HistoryExtent
+	(*StateList)(nil),             // 38: tarn.v1.StateList
+	(*HistoryState)(nil),          // 39: tarn.v1.HistoryState
+	(*Serving)(nil),               // 40: tarn.v1.Serving
+	(*Fencing)(nil),               // 41: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 42: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 43: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 44: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 45: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 46: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 47: tarn.v1.Consent
+	(*LossReport)(nil),            // 48: tarn.v1.LossReport
+	(*Loss)(nil),                  // 49: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 50: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 51: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 52: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 53: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 54: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 55: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 56: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 57: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 58: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 59: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 60: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 61: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 62: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 63: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 64: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 65: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 66: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 67: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 68: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 69: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 70: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 71: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 72: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 73: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 74: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 75: tarn.v1.Host
+	(*DrainTarget)(nil),           // 76: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 77: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 78: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 79: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 80: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 81: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 82: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 83: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 84: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 85: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 86: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 87: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 88: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 89: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 90: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 91: tarn.v1.AuditLink
+	(*User)(nil),                  // 92: tarn.v1.User
+	(*Lock)(nil),                  // 93: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 94: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 95: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 96: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 97: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 98: tarn.v1.NextStep
+	(*Tree)(nil),                  // 99: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 100: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 101: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 102: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 103: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 104: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 105: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 106: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 107: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 108: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 109: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 110: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 111: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 112: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 113: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 114: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 115: tarn.v1.OverdueBackup
+	nil,                           // 116: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 117: tarn.v1.Share.MetadataEntry
+	nil,                           // 118: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 119: tarn.v1.Replica.MetadataEntry
+	nil,                           // 120: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 121: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 122: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 123: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 124: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 125: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 126: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 127: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 128: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 129: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 130: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 131: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 132: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 133: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	113, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	128, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	128, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	116, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	131, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	131, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	114, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	129, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	128, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	128, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	40,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	117, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	132, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	131, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	131, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	41,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	115, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	48,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	128, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	118, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	49,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	131, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	67,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	39,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	93,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	34,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	35,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	32,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	95,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	98,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	128, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	31,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	109, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	33,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	68,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	40,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	94,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	35,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	36,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	33,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	96,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	99,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	131, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	32,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
+	110, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	34,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	128, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	36,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	51,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	128, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	37,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	128, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	131, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	37,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	52,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	131, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	38,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	131, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	128, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	131, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	46,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	47,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	128, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	45,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	43,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	42,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	128, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	41,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	44,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	47,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	48,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	131, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	46,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	44,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	43,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	131, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	42,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	45,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	105, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	128, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	62,  // 53: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	128, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	128, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	128, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	46,  // 57: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	42,  // 58: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	106, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	131, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	63,  // 53: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	131, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	131, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	131, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	47,  // 57: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	43,  // 58: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 59: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	128, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	131, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 61: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 62: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 63: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	128, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	128, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	129, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	128, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	129, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	49,  // 69: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	128, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	128, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	47,  // 72: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	61,  // 73: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	131, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	131, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	132, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	131, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	132, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	50,  // 69: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	131, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	131, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	48,  // 72: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	62,  // 73: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 74: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 75: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	128, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	128, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	128, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	116, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	67,  // 80: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	72,  // 81: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	128, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	55,  // 83: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	61,  // 84: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	53,  // 85: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	94,  // 86: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	128, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	52,  // 88: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	103, // 89: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	51,  // 90: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	128, // 91: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 92: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 93: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	128, // 94: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	128, // 95: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	129, // 96: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	54,  // 97: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 98: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	128, // 99: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	55,  // 100: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 101: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	36,  // 102: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	101, // 103: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	129, // 104: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	129, // 105: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 106: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	128, // 107: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	57,  // 108: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	128, // 109: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	129, // 110: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	129, // 111: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	128, // 112: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 113: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	128, // 114: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	58,  // 115: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	128, // 116: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	59,  // 117: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	128, // 118: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	128, // 119: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	62,  // 120: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 121: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	128, // 122: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	61,  // 123: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	64,  // 124: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	128, // 125: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	128, // 126: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	100, // 127: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	128, // 128: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	128, // 129: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	128, // 130: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 131: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	117, // 132: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	128, // 133: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	128, // 134: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	128, // 135: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 136: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 137: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 138: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	128, // 139: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	128, // 140: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 141: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	118, // 142: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	128, // 143: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	128, // 144: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 145: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	119, // 146: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	128, // 147: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	77,  // 148: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 149: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 150: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 151: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	128, // 152: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	128, // 153: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	120, // 154: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	62,  // 155: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	128, // 156: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 157: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	128, // 158: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	73,  // 159: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	128, // 160: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	76,  // 161: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	75,  // 162: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	130, // 163: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	2,   // 164: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	121, // 165: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	128, // 166: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	122, // 167: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	128, // 168: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	128, // 169: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	129, // 170: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	129, // 171: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 172: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	129, // 173: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	47,  // 174: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	87,  // 175: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	123, // 176: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	128, // 177: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	128, // 178: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	128, // 179: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	128, // 180: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 181: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	128, // 182: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	128, // 183: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	128, // 184: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 185: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	96,  // 186: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 187: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	128, // 188: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 189: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	47,  // 190: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 191: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 192: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	128, // 193: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	99,  // 194: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	124, // 195: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	102, // 196: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	125, // 197: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	99,  // 198: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	101, // 199: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	129, // 200: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	128, // 201: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	104, // 202: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	128, // 203: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	98,  // 204: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	126, // 205: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 206: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	128, // 207: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	127, // 208: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	111, // 209: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	105, // 210: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	211, // [211:211] is the sub-list for method output_type
-	211, // [211:211] is the sub-list for method input_type
-	211, // [211:211] is the sub-list for extension type_name
-	211, // [211:211] is the sub-list for extension extendee
-	0,   // [0:211] is the sub-list for field type_name
+	131, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	131, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	119, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	68,  // 80: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	73,  // 81: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	131, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	56,  // 83: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	62,  // 84: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	54,  // 85: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	95,  // 86: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	131, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	53,  // 88: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	104, // 89: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	52,  // 90: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	114, // 91: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	131, // 92: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 93: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 94: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	131, // 95: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	131, // 96: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	132, // 97: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	55,  // 98: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 99: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	131, // 100: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	56,  // 101: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 102: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	37,  // 103: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	102, // 104: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	132, // 105: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	132, // 106: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 107: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	131, // 108: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	58,  // 109: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	131, // 110: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	132, // 111: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	132, // 112: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	131, // 113: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 114: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	131, // 115: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	59,  // 116: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	131, // 117: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	60,  // 118: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	131, // 119: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	131, // 120: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	63,  // 121: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 122: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	131, // 123: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	62,  // 124: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	65,  // 125: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	131, // 126: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	131, // 127: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	131, // 128: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	101, // 129: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	131, // 130: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	131, // 131: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	131, // 132: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 133: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	120, // 134: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	131, // 135: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	131, // 136: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 137: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 138: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 139: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 140: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	131, // 141: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	131, // 142: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 143: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	121, // 144: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	131, // 145: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	131, // 146: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 147: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	122, // 148: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	131, // 149: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	78,  // 150: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 151: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 152: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 153: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	131, // 154: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	131, // 155: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	123, // 156: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	63,  // 157: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	131, // 158: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 159: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	131, // 160: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	74,  // 161: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	131, // 162: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	77,  // 163: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	76,  // 164: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	133, // 165: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	131, // 166: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	114, // 167: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	2,   // 168: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	124, // 169: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	131, // 170: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	125, // 171: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	131, // 172: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	131, // 173: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	132, // 174: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	132, // 175: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 176: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	132, // 177: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	48,  // 178: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	88,  // 179: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	126, // 180: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	131, // 181: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	131, // 182: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	131, // 183: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	131, // 184: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 185: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	131, // 186: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	131, // 187: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 188: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 189: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	97,  // 190: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 191: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	131, // 192: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 193: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	48,  // 194: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 195: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 196: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	131, // 197: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	100, // 198: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	127, // 199: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	103, // 200: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	128, // 201: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	100, // 202: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	102, // 203: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	132, // 204: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	131, // 205: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	105, // 206: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	131, // 207: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	99,  // 208: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	129, // 209: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 210: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	131, // 211: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	130, // 212: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	112, // 213: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	106, // 214: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	131, // 215: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 216: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	131, // 217: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	218, // [218:218] is the sub-list for method output_type
+	218, // [218:218] is the sub-list for method input_type
+	218, // [218:218] is the sub-list for extension type_name
+	218, // [218:218] is the sub-list for extension extendee
+	0,   // [0:218] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -12701,8 +12984,8 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      29,
-			NumMessages:   99,
+			NumEnums:      30,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3296,8 +3296,10 @@ func (x *CancelPromotion) GetUnlessForced() bool {
 }
 
 type ResyncReplica struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Version 11: Replica.damaged_guid, for it and for the replicas of its members, by id.
+	DamagedGuids  map[string]uint64 `protobuf:"bytes,450,rep,name=damaged_guids,json=damagedGuids,proto3" json:"damaged_guids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3337,6 +3339,13 @@ func (x *ResyncReplica) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+func (x *ResyncReplica) GetDamagedGuids() map[string]uint64 {
+	if x != nil {
+		return x.DamagedGuids
+	}
+	return nil
 }
 
 type ResetReplicaStatus struct {
@@ -5347,8 +5356,11 @@ type HostTransition struct {
 	State v1.HostState           `protobuf:"varint,2,opt,name=state,proto3,enum=tarn.v1.HostState" json:"state,omitempty"`
 	// Guard: transition only from this state.
 	ExpectedState v1.HostState `protobuf:"varint,3,opt,name=expected_state,json=expectedState,proto3,enum=tarn.v1.HostState" json:"expected_state,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Version 11. These replace the host's value, and its entries for the same pools.
+	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,450,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
+	Integrity         []*v1.PoolIntegrity    `protobuf:"bytes,451,rep,name=integrity,proto3" json:"integrity,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *HostTransition) Reset() {
@@ -5400,6 +5412,20 @@ func (x *HostTransition) GetExpectedState() v1.HostState {
 		return x.ExpectedState
 	}
 	return v1.HostState(0)
+}
+
+func (x *HostTransition) GetCertificateEndsAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CertificateEndsAt
+	}
+	return nil
+}
+
+func (x *HostTransition) GetIntegrity() []*v1.PoolIntegrity {
+	if x != nil {
+		return x.Integrity
+	}
+	return nil
 }
 
 // PurgeTransition ends a purge order: the host has confirmed that the copy is gone.
@@ -7822,9 +7848,13 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0fCancelPromotion\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x13\n" +
 	"\x05op_id\x18\x02 \x01(\tR\x04opId\x12#\n" +
-	"\runless_forced\x18\x03 \x01(\bR\funlessForced\"\x1f\n" +
+	"\runless_forced\x18\x03 \x01(\bR\funlessForced\"\xb5\x01\n" +
 	"\rResyncReplica\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"M\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12S\n" +
+	"\rdamaged_guids\x18\xc2\x03 \x03(\v2-.tarn.raft.v1.ResyncReplica.DamagedGuidsEntryR\fdamagedGuids\x1a?\n" +
+	"\x11DamagedGuidsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"M\n" +
 	"\x12ResetReplicaStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"\x8e\x01\n" +
@@ -7994,11 +8024,13 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04guid\x18\x04 \x01(\x06R\x04guid\x125\n" +
 	"\btaken_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\x12\x18\n" +
 	"\aremoved\x18\x06 \x01(\bR\aremoved\x12+\n" +
-	"\x11provider_location\x18\a \x01(\tR\x10providerLocation\"\x85\x01\n" +
+	"\x11provider_location\x18\a \x01(\tR\x10providerLocation\"\x89\x02\n" +
 	"\x0eHostTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12(\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x12.tarn.v1.HostStateR\x05state\x129\n" +
-	"\x0eexpected_state\x18\x03 \x01(\x0e2\x12.tarn.v1.HostStateR\rexpectedState\">\n" +
+	"\x0eexpected_state\x18\x03 \x01(\x0e2\x12.tarn.v1.HostStateR\rexpectedState\x12K\n" +
+	"\x13certificate_ends_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x125\n" +
+	"\tintegrity\x18\xc3\x03 \x03(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\">\n" +
 	"\x0fPurgeTransition\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\"2\n" +
@@ -8202,7 +8234,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -8294,60 +8326,62 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	nil,                           // 87: tarn.raft.v1.UpdateShare.SetMetadataEntry
 	nil,                           // 88: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
 	nil,                           // 89: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 90: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 91: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 92: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 93: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 94: tarn.raft.v1.EndRecovery.HeadsEntry
-	(*timestamppb.Timestamp)(nil), // 95: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 96: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 97: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 98: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 99: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 100: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 101: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 102: tarn.v1.Share
-	(*v1.Replica)(nil),            // 103: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 104: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 105: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 106: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 107: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 108: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 109: tarn.v1.User
-	(*v1.Lock)(nil),               // 110: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 111: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 112: tarn.v1.QuotaExceeded
-	(*v1.ShareOrigin)(nil),        // 113: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 114: google.protobuf.Duration
-	(v1.Status)(0),                // 115: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 116: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 117: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 118: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 119: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 120: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 121: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 122: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 123: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 124: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 125: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 126: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 127: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 128: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 129: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 130: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 131: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 132: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 133: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 134: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 135: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 136: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 137: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 138: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 139: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 140: tarn.v1.RecoveryGoal
+	nil,                           // 90: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	nil,                           // 91: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 92: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 93: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 94: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 95: tarn.raft.v1.EndRecovery.HeadsEntry
+	(*timestamppb.Timestamp)(nil), // 96: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 97: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 98: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 99: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 100: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 101: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 102: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 103: tarn.v1.Share
+	(*v1.Replica)(nil),            // 104: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 105: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 106: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 107: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 108: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 109: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 110: tarn.v1.User
+	(*v1.Lock)(nil),               // 111: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 112: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 113: tarn.v1.QuotaExceeded
+	(*v1.ShareOrigin)(nil),        // 114: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 115: google.protobuf.Duration
+	(v1.Status)(0),                // 116: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 117: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 118: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 119: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 120: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 121: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 122: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 123: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 124: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 125: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 126: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 127: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 128: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 129: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 130: tarn.v1.HostState
+	(*v1.PoolIntegrity)(nil),      // 131: tarn.v1.PoolIntegrity
+	(*v1.UnknownReplica)(nil),     // 132: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 133: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 134: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 135: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 136: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 137: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 138: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 139: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 140: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 141: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 142: tarn.v1.RecoveryGoal
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	95,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	96,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8407,13 +8441,13 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	96,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	97,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	97,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	98,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	80,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	80,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	98,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	99,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	100, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	99,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	100, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	101, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
 	81,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
 	83,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
@@ -8421,139 +8455,142 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	86,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
 	21,  // 72: tarn.raft.v1.Command.end_host_shares:type_name -> tarn.raft.v1.EndHostShares
 	46,  // 73: tarn.raft.v1.Command.set_host_evacuated:type_name -> tarn.raft.v1.SetHostEvacuated
-	95,  // 74: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	96,  // 74: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
 	4,   // 75: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	101, // 76: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	102, // 77: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	103, // 78: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	104, // 79: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	105, // 80: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	106, // 81: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	107, // 82: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	108, // 83: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	109, // 84: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	110, // 85: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	111, // 86: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	96,  // 87: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	97,  // 88: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	112, // 89: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	101, // 90: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	102, // 91: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	103, // 92: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	113, // 93: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	102, // 76: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	103, // 77: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	104, // 78: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	105, // 79: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	106, // 80: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	107, // 81: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	108, // 82: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	109, // 83: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	110, // 84: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	111, // 85: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	112, // 86: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	97,  // 87: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	98,  // 88: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	113, // 89: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	102, // 90: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	103, // 91: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	104, // 92: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	114, // 93: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
 	87,  // 94: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	102, // 95: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	114, // 96: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	95,  // 97: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	103, // 95: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	115, // 96: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	96,  // 97: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
 	14,  // 98: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	115, // 99: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	103, // 100: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	116, // 99: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	104, // 100: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
 	88,  // 101: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	103, // 102: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	104, // 102: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
 	89,  // 103: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	116, // 104: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	117, // 105: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	114, // 106: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	114, // 107: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	115, // 108: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	118, // 109: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	114, // 110: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	104, // 111: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	90,  // 112: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	119, // 113: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	115, // 114: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	105, // 115: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	110, // 116: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	120, // 117: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	119, // 118: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	110, // 119: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	121, // 120: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	106, // 121: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	107, // 122: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	122, // 123: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	123, // 124: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	108, // 125: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	95,  // 126: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	95,  // 127: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	109, // 128: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	109, // 129: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	49,  // 130: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	57,  // 131: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	58,  // 132: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	59,  // 133: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	62,  // 134: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	124, // 135: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	60,  // 136: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	61,  // 137: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	115, // 138: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	118, // 139: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	125, // 140: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	126, // 141: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	95,  // 142: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	127, // 143: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	128, // 144: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	95,  // 145: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	95,  // 146: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	115, // 147: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	95,  // 148: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	129, // 149: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	129, // 150: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	115, // 151: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	64,  // 152: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	79,  // 153: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	63,  // 154: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 155: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	130, // 156: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	95,  // 157: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	95,  // 158: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	131, // 159: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	132, // 160: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	124, // 161: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	69,  // 162: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	114, // 163: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	95,  // 164: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	114, // 165: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	101, // 166: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	102, // 167: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	103, // 168: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	104, // 169: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	133, // 170: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	105, // 171: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	106, // 172: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	124, // 173: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	107, // 174: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	49,  // 175: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	134, // 176: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	51,  // 177: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 178: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	77,  // 179: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	108, // 180: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	110, // 181: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	98,  // 182: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	100, // 183: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	96,  // 184: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	97,  // 185: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	134, // 186: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	135, // 187: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	108, // 188: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	136, // 189: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	137, // 190: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	91,  // 191: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	82,  // 192: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	92,  // 193: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	138, // 194: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	139, // 195: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	93,  // 196: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	85,  // 197: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	102, // 198: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	103, // 199: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	140, // 200: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	94,  // 201: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	202, // [202:202] is the sub-list for method output_type
-	202, // [202:202] is the sub-list for method input_type
-	202, // [202:202] is the sub-list for extension type_name
-	202, // [202:202] is the sub-list for extension extendee
-	0,   // [0:202] is the sub-list for field type_name
+	117, // 104: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	118, // 105: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	115, // 106: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	115, // 107: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	90,  // 108: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	116, // 109: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	119, // 110: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	115, // 111: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	105, // 112: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	91,  // 113: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	120, // 114: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	116, // 115: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	106, // 116: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	111, // 117: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	121, // 118: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	120, // 119: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	111, // 120: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	122, // 121: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	107, // 122: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	108, // 123: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	123, // 124: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	124, // 125: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	109, // 126: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	96,  // 127: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	96,  // 128: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	110, // 129: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	110, // 130: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	49,  // 131: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	57,  // 132: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	58,  // 133: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	59,  // 134: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	62,  // 135: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	125, // 136: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	60,  // 137: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	61,  // 138: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	116, // 139: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	119, // 140: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	126, // 141: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	127, // 142: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	96,  // 143: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	128, // 144: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	129, // 145: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	96,  // 146: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	96,  // 147: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	116, // 148: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	96,  // 149: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	130, // 150: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	130, // 151: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	96,  // 152: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	131, // 153: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
+	116, // 154: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	64,  // 155: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	79,  // 156: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	63,  // 157: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 158: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	132, // 159: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	96,  // 160: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	96,  // 161: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	133, // 162: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	134, // 163: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	125, // 164: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	69,  // 165: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	115, // 166: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	96,  // 167: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	115, // 168: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	102, // 169: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	103, // 170: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	104, // 171: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	105, // 172: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	135, // 173: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	106, // 174: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	107, // 175: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	125, // 176: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	108, // 177: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	49,  // 178: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	136, // 179: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	51,  // 180: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 181: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	77,  // 182: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	109, // 183: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	111, // 184: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	99,  // 185: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	101, // 186: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	97,  // 187: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	98,  // 188: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	136, // 189: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	137, // 190: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	109, // 191: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	138, // 192: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	139, // 193: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	92,  // 194: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	82,  // 195: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	93,  // 196: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	140, // 197: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	141, // 198: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	94,  // 199: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	85,  // 200: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	103, // 201: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	104, // 202: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	142, // 203: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	95,  // 204: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	205, // [205:205] is the sub-list for method output_type
+	205, // [205:205] is the sub-list for method input_type
+	205, // [205:205] is the sub-list for extension type_name
+	205, // [205:205] is the sub-list for extension extendee
+	0,   // [0:205] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -8682,7 +8719,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   94,
+			NumMessages:   95,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -138,6 +138,8 @@ const (
 	JoinServiceJoinProcedure = "/tarn.v1.JoinService/Join"
 	// JoinServiceRenewProcedure is the fully-qualified name of the JoinService's Renew RPC.
 	JoinServiceRenewProcedure = "/tarn.v1.JoinService/Renew"
+	// JoinServiceRenewEndedProcedure is the fully-qualified name of the JoinService's RenewEnded RPC.
+	JoinServiceRenewEndedProcedure = "/tarn.v1.JoinService/RenewEnded"
 )
 
 // HostServiceClient is a client for the tarn.v1.HostService service.
@@ -1442,6 +1444,8 @@ type JoinServiceClient interface {
 	// Renew issues a new certificate for the caller's identity, to be called before the old one expires.
 	// Any authenticated role.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
+	// Gives a new certificate to a host whose last one has ended. The connection needs none.
+	RenewEnded(context.Context, *v1.RenewEndedRequest) (*v1.RenewResponse, error)
 }
 
 // NewJoinServiceClient constructs a client for the tarn.v1.JoinService service. By default, it uses
@@ -1467,13 +1471,20 @@ func NewJoinServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(joinServiceMethods.ByName("Renew")),
 			connect.WithClientOptions(opts...),
 		),
+		renewEnded: connect.NewClient[v1.RenewEndedRequest, v1.RenewResponse](
+			httpClient,
+			baseURL+JoinServiceRenewEndedProcedure,
+			connect.WithSchema(joinServiceMethods.ByName("RenewEnded")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // joinServiceClient implements JoinServiceClient.
 type joinServiceClient struct {
-	join  *connect.Client[v1.JoinRequest, v1.JoinResponse]
-	renew *connect.Client[v1.RenewRequest, v1.RenewResponse]
+	join       *connect.Client[v1.JoinRequest, v1.JoinResponse]
+	renew      *connect.Client[v1.RenewRequest, v1.RenewResponse]
+	renewEnded *connect.Client[v1.RenewEndedRequest, v1.RenewResponse]
 }
 
 // Join calls tarn.v1.JoinService.Join.
@@ -1494,12 +1505,23 @@ func (c *joinServiceClient) Renew(ctx context.Context, req *v1.RenewRequest) (*v
 	return nil, err
 }
 
+// RenewEnded calls tarn.v1.JoinService.RenewEnded.
+func (c *joinServiceClient) RenewEnded(ctx context.Context, req *v1.RenewEndedRequest) (*v1.RenewResponse, error) {
+	response, err := c.renewEnded.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // JoinServiceHandler is an implementation of the tarn.v1.JoinService service.
 type JoinServiceHandler interface {
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
 	// Renew issues a new certificate for the caller's identity, to be called before the old one expires.
 	// Any authenticated role.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
+	// Gives a new certificate to a host whose last one has ended. The connection needs none.
+	RenewEnded(context.Context, *v1.RenewEndedRequest) (*v1.RenewResponse, error)
 }
 
 // NewJoinServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -1521,12 +1543,20 @@ func NewJoinServiceHandler(svc JoinServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(joinServiceMethods.ByName("Renew")),
 		connect.WithHandlerOptions(opts...),
 	)
+	joinServiceRenewEndedHandler := connect.NewUnaryHandlerSimple(
+		JoinServiceRenewEndedProcedure,
+		svc.RenewEnded,
+		connect.WithSchema(joinServiceMethods.ByName("RenewEnded")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.JoinService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case JoinServiceJoinProcedure:
 			joinServiceJoinHandler.ServeHTTP(w, r)
 		case JoinServiceRenewProcedure:
 			joinServiceRenewHandler.ServeHTTP(w, r)
+		case JoinServiceRenewEndedProcedure:
+			joinServiceRenewEndedHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1542,4 +1572,8 @@ func (UnimplementedJoinServiceHandler) Join(context.Context, *v1.JoinRequest) (*
 
 func (UnimplementedJoinServiceHandler) Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.JoinService.Renew is not implemented"))
+}
+
+func (UnimplementedJoinServiceHandler) RenewEnded(context.Context, *v1.RenewEndedRequest) (*v1.RenewResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.JoinService.RenewEnded is not implemented"))
 }

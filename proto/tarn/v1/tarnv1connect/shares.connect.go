@@ -204,6 +204,9 @@ const (
 	// ReplicaServiceRecoverSharesProcedure is the fully-qualified name of the ReplicaService's
 	// RecoverShares RPC.
 	ReplicaServiceRecoverSharesProcedure = "/tarn.v1.ReplicaService/RecoverShares"
+	// ReplicaServiceMendReplicaProcedure is the fully-qualified name of the ReplicaService's
+	// MendReplica RPC.
+	ReplicaServiceMendReplicaProcedure = "/tarn.v1.ReplicaService/MendReplica"
 	// ReplicaServiceCheckRecoveryProcedure is the fully-qualified name of the ReplicaService's
 	// CheckRecovery RPC.
 	ReplicaServiceCheckRecoveryProcedure = "/tarn.v1.ReplicaService/CheckRecovery"
@@ -1498,6 +1501,8 @@ type ReplicaServiceClient interface {
 	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
 	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
 	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
+	// Puts the damaged datasets of a copy aside with their history, and has them sent anew.
+	MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error)
 	// Compares the datasets of a host with the rows of a recovery that has ended.
 	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
@@ -1651,6 +1656,12 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(replicaServiceMethods.ByName("RecoverShares")),
 			connect.WithClientOptions(opts...),
 		),
+		mendReplica: connect.NewClient[v1.MendReplicaRequest, v1.MendReplicaResponse](
+			httpClient,
+			baseURL+ReplicaServiceMendReplicaProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("MendReplica")),
+			connect.WithClientOptions(opts...),
+		),
 		checkRecovery: connect.NewClient[v1.CheckRecoveryRequest, v1.CheckRecoveryResponse](
 			httpClient,
 			baseURL+ReplicaServiceCheckRecoveryProcedure,
@@ -1730,6 +1741,7 @@ type replicaServiceClient struct {
 	setReplicaOffsite          *connect.Client[v1.SetReplicaOffsiteRequest, v1.Replica]
 	recoverReplica             *connect.Client[v1.RecoverReplicaRequest, v1.Replica]
 	recoverShares              *connect.Client[v1.RecoverSharesRequest, v1.Recovery]
+	mendReplica                *connect.Client[v1.MendReplicaRequest, v1.MendReplicaResponse]
 	checkRecovery              *connect.Client[v1.CheckRecoveryRequest, v1.CheckRecoveryResponse]
 	listReplicaExportLocations *connect.Client[v1.GetRequest, v1.ListExportLocationsResponse]
 	listDivergentCopies        *connect.Client[v1.ListDivergentCopiesRequest, v1.ListDivergentCopiesResponse]
@@ -1921,6 +1933,15 @@ func (c *replicaServiceClient) RecoverShares(ctx context.Context, req *v1.Recove
 	return nil, err
 }
 
+// MendReplica calls tarn.v1.ReplicaService.MendReplica.
+func (c *replicaServiceClient) MendReplica(ctx context.Context, req *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error) {
+	response, err := c.mendReplica.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // CheckRecovery calls tarn.v1.ReplicaService.CheckRecovery.
 func (c *replicaServiceClient) CheckRecovery(ctx context.Context, req *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error) {
 	response, err := c.checkRecovery.CallUnary(ctx, connect.NewRequest(req))
@@ -2049,6 +2070,8 @@ type ReplicaServiceHandler interface {
 	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
 	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
 	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
+	// Puts the damaged datasets of a copy aside with their history, and has them sent anew.
+	MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error)
 	// Compares the datasets of a host with the rows of a recovery that has ended.
 	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
@@ -2198,6 +2221,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		connect.WithSchema(replicaServiceMethods.ByName("RecoverShares")),
 		connect.WithHandlerOptions(opts...),
 	)
+	replicaServiceMendReplicaHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceMendReplicaProcedure,
+		svc.MendReplica,
+		connect.WithSchema(replicaServiceMethods.ByName("MendReplica")),
+		connect.WithHandlerOptions(opts...),
+	)
 	replicaServiceCheckRecoveryHandler := connect.NewUnaryHandlerSimple(
 		ReplicaServiceCheckRecoveryProcedure,
 		svc.CheckRecovery,
@@ -2294,6 +2323,8 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceRecoverReplicaHandler.ServeHTTP(w, r)
 		case ReplicaServiceRecoverSharesProcedure:
 			replicaServiceRecoverSharesHandler.ServeHTTP(w, r)
+		case ReplicaServiceMendReplicaProcedure:
+			replicaServiceMendReplicaHandler.ServeHTTP(w, r)
 		case ReplicaServiceCheckRecoveryProcedure:
 			replicaServiceCheckRecoveryHandler.ServeHTTP(w, r)
 		case ReplicaServiceListReplicaExportLocationsProcedure:
@@ -2399,6 +2430,10 @@ func (UnimplementedReplicaServiceHandler) RecoverReplica(context.Context, *v1.Re
 
 func (UnimplementedReplicaServiceHandler) RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.RecoverShares is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.MendReplica is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error) {

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"tarn/cmd/tarn/command"
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+type replicaMend struct {
+	command.YesFlag
+	Replica string        `arg:"" help:"Replica, as id, SHARE/ZONE or SHARE/HOST."`
+	DryRun  bool          `help:"Print the plan, and change nothing."`
+	Timeout time.Duration `help:"How long to wait for the new copy." default:"24h"`
+}
+
+// Run prints the plan, starts it, and waits until the new copy is in sync.
+func (c *replicaMend) Run(ctx context.Context, a *app, api *client.Client) error {
+	id, err := a.replicaID(ctx, c.Replica)
+	if err != nil {
+		return err
+	}
+	plan, err := api.Replicas.MendReplica(ctx, &tarnv1.MendReplicaRequest{Id: id, DryRun: true})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.stderr, "sent anew: %s. That needs up to %s, and the pool has %s free\n", command.SomeOf(plan.GetNames()), bytesText(plan.GetNeededBytes()), bytesText(plan.GetFreeBytes()))
+	if fmt.Fprintln(a.stderr, "the present copy is put aside with all its states, which `tarn history`, `tarn file` and `tarn recover` still find"); c.DryRun {
+		return nil
+	}
+	if err := a.Confirm(ctx, c.Yes, "Until the transfer ends, this copy cannot take over."); err != nil {
+		return err
+	}
+	if _, err := api.Replicas.MendReplica(ctx, &tarnv1.MendReplicaRequest{Id: id}); err != nil {
+		return err
+	}
+	a.SetPending("the new copy is made all the same", "`tarn replica show "+id+"` says how far it is")
+	if _, err := a.awaitInSync(ctx, waitFlags{Timeout: c.Timeout}, id); err != nil {
+		return err
+	}
+	a.PrintResult(id, "%s is a new copy. ZFS counts the errors until the old one is purged; see `tarn runbook damaged data`", command.Printable(c.Replica))
+	return nil
+}

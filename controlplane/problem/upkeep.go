@@ -1,0 +1,58 @@
+package problem
+
+import (
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// NodeUpkeep describes the things of a control-plane node that end. Its pointers may be nil.
+type NodeUpkeep struct {
+	ID, Address   string
+	AuthorityEnds *timestamppb.Timestamp
+	Backup        *tarnv1.OverdueBackup
+}
+
+// The authority's end is a warning from authorityWarning before it, and critical from authorityAlarm.
+const (
+	authorityWarning = 365 * 24 * time.Hour
+	authorityAlarm   = 30 * 24 * time.Hour
+)
+
+func (t *tally) checkNodesUpkeep() {
+	for _, n := range t.Nodes {
+		if left := n.AuthorityEnds.AsTime().Sub(t.now); n.AuthorityEnds != nil && left < authorityWarning {
+			f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_AUTHORITY_ENDS, about: aboutNode(n.ID, n.Address), command: "tarn pki renew"}
+			if left < authorityAlarm {
+				f.kind = tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS
+			}
+			t.addProblem(f, "the certificate authority of the node at %s ends on %s: every certificate ends with it. Run `tarn pki renew` and `systemctl restart tarn-controlplane` there.",
+				n.Address, n.AuthorityEnds.AsTime().Format(time.DateOnly))
+		}
+		if n.Backup != nil {
+			f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_BACKUP_OVERDUE, about: aboutNode(n.ID, n.Address), since: n.Backup.GetSince(), command: "systemctl start tarn-backup"}
+			t.addProblem(f, "the node at %s has saved no control-plane backup since %s: its timer fails, or is off. Run `%s` there; `journalctl -u tarn-backup` has the cause.",
+				n.Address, display.Stamp(f.since), f.command)
+		}
+	}
+}
+
+// RejoinCommand returns the command that lets a host return without a valid certificate.
+func RejoinCommand(h *tarnv1.Host) string { return "tarn setup --invite --returning " + h.GetName() }
+
+// whyLockedOut says why starting the agent of a host that is down would not be enough, and returns the command for that.
+// Both are empty if it would.
+func (t *tally) whyLockedOut(h *tarnv1.Host) (why, command string) {
+	end := h.GetCertificateEndsAt()
+	if refused := t.Refused[h.GetId()]; refused != nil {
+		return "its agent is refused, since " + ended(refused.GetRefused().GetReason()) + ". See `tarn runbook TarnHostRefused`", "tarn runbook TarnHostRefused"
+	}
+	if end == nil || t.now.Sub(end.AsTime()) <= t.RenewEnded {
+		return "", ""
+	}
+	return fmt.Sprintf("its certificate ended at %s. Start it; unless it has a control-plane node, it then needs the command that `%s` prints", display.Stamp(end), RejoinCommand(h)), RejoinCommand(h)
+}

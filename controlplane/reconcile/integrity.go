@@ -1,0 +1,53 @@
+package reconcile
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// newUpkeep returns the end of a host's certificate and the integrity of its pools, as far as they differ from its record.
+func (r *round) newUpkeep(h *tarnv1.Host) (ends *timestamppb.Timestamp, changed []*tarnv1.PoolIntegrity) {
+	seen := r.obs.Hosts[h.GetId()]
+	if seen == nil || r.view.CommandVersion() < raftfsm.Version11 {
+		return nil, nil
+	}
+	if seen.CertificateEnds.GetSeconds() != h.GetCertificateEndsAt().GetSeconds() {
+		ends = seen.CertificateEnds
+	}
+	for _, p := range h.GetPools() {
+		said := seen.Pools[p.GetName()].GetIntegrity()
+		if said == nil {
+			continue
+		}
+		// ZFS forgets a scrub when the next scan begins.
+		scrubbed := cmp.Or(said.GetCleanScrubAt(), raftfsm.PoolIntegrity(h, p.GetName(), said.GetGuid()).GetCleanScrubAt())
+		next := &tarnv1.PoolIntegrity{Pool: p.GetName(), Guid: said.GetGuid(), CleanScrubAt: scrubbed, DataErrors: said.GetDataErrors(), ChecksumErrors: said.GetChecksumErrors()}
+		if !proto.Equal(next, raftfsm.PoolIntegrity(h, p.GetName(), "")) {
+			changed = append(changed, next)
+		}
+	}
+	return ends, changed
+}
+
+// Damaged reports whether ZFS names the dataset of a report as damaged.
+func Damaged(report *tarnv1.ReplicaReport) bool {
+	return report.GetDamaged() || report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
+}
+
+// damagePenalty returns the time by which a copy has to be newer than a sound one to be preferred in a failover.
+func (r *round) damagePenalty(s *shareFacts, rep *tarnv1.Replica) time.Duration {
+	unsound := r.view.Suspect(rep) || Damaged(s.report(rep.GetId()))
+	for m, beside := range r.takers(s, rep) {
+		unsound = unsound || Damaged(m.report(beside.GetId()))
+	}
+	if unsound {
+		return time.Hour
+	}
+	return 0
+}
