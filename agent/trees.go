@@ -68,7 +68,7 @@ func (t *trees) run(ctx context.Context) error {
 		maps.DeleteFunc(t.last, func(id string, _ lastSurvey) bool { return t.workers.assignment(id) == nil })
 		maps.DeleteFunc(t.missing, func(id string, _ time.Time) bool { return t.workers.assignment(id) == nil })
 		for _, as := range all {
-			if as.GetTree() == nil {
+			if t.tellUncopied(as, all); as.GetTree() == nil {
 				continue
 			}
 			if err := t.visit(ctx, as, all); err != nil && ctx.Err() == nil {
@@ -87,9 +87,6 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if recovered := t.recovering[id]; group.GetRole() == tarnv1.Role_ROLE_SECONDARY || recovered {
 		if delete(t.recovering, id); group.GetRecovering() {
 			t.recovering[id] = true
-		}
-		if worker != nil {
-			worker.SeeUncopied(uncopiedMembers(group, all))
 		}
 		return errors.Join(t.furnish(ctx, group, all), t.lookBack(ctx, group, all))
 	}
@@ -126,15 +123,22 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
 }
 
-// uncopiedMembers returns the stays of a group's members whose first transfer to its pool has not ended.
-func uncopiedMembers(group *tarnv1.Assignment, all []*tarnv1.Assignment) (stays asof.Journal) {
+// tellUncopied gives the worker of a group's copy the stays of the members whose first transfer to its pool has not ended.
+func (t *trees) tellUncopied(group *tarnv1.Assignment, all []*tarnv1.Assignment) {
+	if group.GetShareId() != group.GetGroupId() || group.GetRole() != tarnv1.Role_ROLE_SECONDARY {
+		return
+	}
+	var stays asof.Journal
 	for _, as := range all {
-		if as.GetGroupId() == group.GetGroupId() && as.GetPool() == group.GetPool() && as != group && as.GetRole() == tarnv1.Role_ROLE_SECONDARY && !as.GetEstablished() {
+		beside := as.GetGroupId() == group.GetGroupId() && as.GetPool() == group.GetPool() && as != group && as.GetRole() == tarnv1.Role_ROLE_SECONDARY
+		if beside && !as.GetEstablished() && t.workers.report(as.GetReplicaId()).GetHeadGuid() == 0 {
 			stays = append(stays, asof.JournalOf(as.GetStays())...)
 		}
 	}
 	slices.SortStableFunc(stays, func(a, b asof.Stay) int { return cmp.Compare(a.ID, b.ID) })
-	return stays.Abridged()
+	if worker := t.workers.worker(group.GetReplicaId()); worker != nil {
+		worker.SeeUncopied(stays.Abridged())
+	}
 }
 
 // inputOf returns the input for a survey of a group, and a text that changes with its members.

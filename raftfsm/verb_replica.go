@@ -321,7 +321,9 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 	}
 	next := tx.changeReplica(r)
 	next.ResyncGeneration, next.ManualReset = next.GetResyncGeneration()+1, nil
-	next.DamagedGuid = cmp.Or(c.GetDamagedGuids()[r.GetId()], next.GetDamagedGuid())
+	if guid := c.GetDamagedGuids()[r.GetId()]; guid != 0 {
+		next.DamagedGuid, next.DamagedInEpoch = guid, s.GetFencing().GetEpoch()
+	}
 	target := isFencing(s) && s.GetFencing().GetTargetReplicaId() == r.GetId()
 	if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !target && tx.s.minVersion > baseVersion {
 		// The leader would set this in its next round, but a caller waiting for the resync could see

@@ -110,6 +110,9 @@ func (w *Worker) putAside(ctx context.Context) error {
 	if err := w.home().PutAside(ctx, name); err != nil {
 		return err
 	}
+	if w.s.mustBeMended() {
+		w.s.asideDamage = w.s.damage
+	}
 	w.s.diverged, w.s.heldLast, w.s.pathTried, w.s.tail = nil, 0, false, tail{}
 	w.mu.Lock()
 	w.view.clock.reset()

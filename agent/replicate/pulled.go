@@ -41,7 +41,7 @@ func (w *Worker) handlePull(r pullResult) {
 	w.updateLag(r)
 	if !w.s.wantPull {
 		w.s.caughtUp = true
-		if !w.compare {
+		if !w.compare && (w.s.f.ds == nil || !w.s.mustBeMended()) {
 			w.resync.compared = w.resync.wanted
 		}
 	}

@@ -48,15 +48,10 @@ func (s *state) forked() *zfs.GUID {
 	if _, here := s.f.versions.Find(base); s.reverting() && here && s.head().GUID != base {
 		return &base
 	}
-	if s.mustBeMended() && !s.pulling && s.a.GetOpId()+s.a.GetPreparingOpId() == "" && s.a.GetSource() != nil {
+	if s.mustBeMended() && !s.pulling && !s.sourceAway && s.a.GetOpId()+s.a.GetPreparingOpId() == "" && s.a.GetSource() != nil {
 		return new(zfs.GUID) // a clone would share the damaged blocks
 	}
 	return s.diverged
-}
-
-// mustBeMended reports whether an operator has ordered a new copy in place of the dataset.
-func (s *state) mustBeMended() bool {
-	return s.a.GetDamagedGuid() != 0 && s.following() && s.f.ds.GUID == zfs.GUID(s.a.GetDamagedGuid()) && s.f.marks.Role == inventory.RoleReplica
 }
 
 // rejoinRules returns the rules that bring a dataset back into the share's history. They unexport and

@@ -68,9 +68,7 @@ func (w *Worker) round(ctx context.Context) {
 		w.tryKeyFile(ctx)
 		w.watchKey()
 		w.takeListing()
-		if w.cfg.Damage != nil {
-			w.s.damage = w.cfg.Damage(w.l.dataset())
-		}
+		w.noteDamage()
 		w.updateNeighbours()
 		w.finishResync()
 		w.giveUpRevert()

@@ -70,6 +70,10 @@ type state struct {
 	source sourceChecks
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool
+	// asideDamage is the damage of the dataset that was last put aside, which is reported under its old name for a while.
+	asideDamage error
+	// sourceAway means that the replica pulls, and cannot reach its source.
+	sourceAway bool
 	// uncopiedMembers is the argument of Worker.SeeUncopied, or nil.
 	uncopiedMembers *asof.Journal
 }

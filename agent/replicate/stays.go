@@ -23,7 +23,7 @@ func (s *state) staysMark(d zfs.Dataset) string {
 	if len(stays) == 0 {
 		return ""
 	}
-	if _, old := asof.Parse(before); s.a.GetMemberName() != "" {
+	if _, old := asof.Parse(before); s.a.GetShareId() != s.a.GetGroupId() {
 		stays = stays.After(old)
 	} else if s.following() && s.uncopiedMembers != nil {
 		stays = slices.Insert(stays, len(stays)-1, *s.uncopiedMembers...)

@@ -74,8 +74,10 @@ func (s *replicas) damagedParts(v *raftfsm.View, r *tarnv1.Replica) ([]*tarnv1.R
 func (s *replicas) datasetToMend(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica) (uint64, error) {
 	owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
 	switch source, own := s.Soft.FreshReport(owner, time.Now()), s.Soft.FreshReport(r, time.Now()); {
-	case !source.GetWritable() || reconcile.Damaged(source):
-		return 0, gate.Refused("id", "the active replica of %q is not served, or is damaged, too, so this copy may be the best that is left; see `tarn share show %s`", share.GetName(), share.GetId())
+	case !source.GetWritable() || reconcile.Damaged(source) || v.Suspect(owner):
+		return 0, gate.Refused("id", "the active replica of %q is not served, or may be damaged, too, so this copy may be the best that is left; see `tarn share show %s`", share.GetName(), share.GetId())
+	case share.GetFencing().GetPreparing() != nil && !share.GetFencing().GetPreparing().GetCancelled():
+		return 0, gate.Refused("id", "a promotion of the share is running; try again when it has ended")
 	case own.GetDatasetGuid() == 0:
 		return 0, gate.Refused("id", "its host does not report the dataset of %q: start or upgrade the agent, and import the pool", share.GetName())
 	default:

@@ -77,12 +77,22 @@ func (s *joins) checkReturn(ctx context.Context, id string, ended time.Time) (er
 	return gate.Denied("host %s: %s", id, why)
 }
 
-// isOwnMachine reports whether a host has registered with this node's address, and calls from there. That machine has the
+// isOwnMachine reports whether a host has registered with an address of this machine, and calls from there. That machine has the
 // authority's key anyway. h may be nil.
 func (s *joins) isOwnMachine(ctx context.Context, h *tarnv1.Host) bool {
 	own, _, _ := net.SplitHostPort(s.Upkeep.Address)
 	registered, _, _ := net.SplitHostPort(h.GetAddress())
 	called, _ := ctx.Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	local := func(ip net.IP) bool { return ip.IsLoopback() || called != nil && ip.Equal(called.IP) }
-	return own != "" && own == registered && slices.ContainsFunc(callerIP(ctx), local)
+	return slices.ContainsFunc(callerIP(ctx), local) && registered != "" && (own == registered || isOnInterface(ctx, registered))
+}
+
+// isOnInterface reports whether a name or an address is that of a network interface of this machine, other than loopback.
+func isOnInterface(ctx context.Context, host string) bool {
+	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // a failure means no
+	own, _ := net.InterfaceAddrs()
+	return slices.ContainsFunc(own, func(a net.Addr) bool {
+		prefix, ok := a.(*net.IPNet)
+		return ok && !prefix.IP.IsLoopback() && slices.ContainsFunc(ips, prefix.IP.Equal)
+	})
 }

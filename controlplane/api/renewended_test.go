@@ -78,7 +78,7 @@ func TestRenewEnded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, h := newServer(t), apitest.HostRecord(uuid.NewString(), "host", "az1")
-			if c.own {
+			if h.Address = "127.0.0.9:7410"; c.own {
 				h.Address = "node.example:7410"
 			}
 			s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})

@@ -36,6 +36,9 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	in.Rules, in.Behind, in.OtherRules = c.Policies.Policy(), c.Behind(), c.OtherRules()
 	in.Refused, in.Receivers, in.HeldOrders = c.refusals(v), receiversWithProgress(v), c.heldOrders
 	in.Nodes, in.RenewEnded, in.ScrubWithin = c.Upkeep.nodes(), c.Upkeep.RenewEnded, c.Upkeep.ScrubWithin
+	if c.Authority.CA == nil { // it renews nothing
+		in.RenewEnded = 0
+	}
 	in.KeepsOldStates = func(hostID string, off time.Duration) bool {
 		return off > maxClockGap || off > maxClockGap/2 && c.differingPeer(v, hostID) != ""
 	}

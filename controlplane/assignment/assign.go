@@ -102,7 +102,6 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		Options:          &tarnv1.ReplicationOptions{RateLimit: extraspec.RateLimit(f.share.GetExtraSpecs())},
 		Lineage:          fencing.GetLineage(),
 		ResyncGeneration: r.GetResyncGeneration(),
-		DamagedGuid:      r.GetDamagedGuid(),
 		ProtectedGuids:   f.protectedGUIDs(),
 		ReplicationType:  f.share.GetReplicationType(),
 		Established:      r.GetLaunchedAt() != nil,
@@ -154,6 +153,9 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	}
 	if a.Role == tarnv1.Role_ROLE_SECONDARY {
 		a.Source = f.source(cmp.Or(fencing.GetRecoveringFrom(), fencing.GetOwnerReplicaId()))
+	}
+	if r.GetDamagedInEpoch() == fencing.GetEpoch() {
+		a.DamagedGuid = r.GetDamagedGuid()
 	}
 	if raftfsm.MayBeAway(r) {
 		f.fillOffsite(a, r)

@@ -111,6 +111,9 @@ func (l *layout) moveOff(rep *tarnv1.Replica) step {
 		s = l.waits("for %s, which has replica %s in the place of %s and is not heard of; after `tarn replica delete %[2]s --force` another is made",
 			l.hostName(heir), heir.GetId(), rep.GetId())
 		s.stuck = l.hostForDrain(heir.GetHostId()).GetState() == tarnv1.HostState_HOST_STATE_DOWN
+	case l.view.Suspect(heir) && heir != l.owner:
+		s = l.waits("for replica %s, which takes the place of %s and may be damaged; see `tarn runbook damaged data`", heir.GetId(), rep.GetId())
+		s.stuck = true
 	case !l.good(heir):
 		s = l.waits("for replica %s, which takes the place of %s, to be in_sync", heir.GetId(), rep.GetId())
 		s.stuck = heir.GetStatus() == tarnv1.Status_STATUS_ERROR

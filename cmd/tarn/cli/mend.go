@@ -28,6 +28,9 @@ func (c *replicaMend) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	fmt.Fprintf(a.stderr, "sent anew: %s. That needs up to %s, and the pool has %s free\n", command.SomeOf(plan.GetNames()), bytesText(plan.GetNeededBytes()), bytesText(plan.GetFreeBytes()))
+	if r, _ := api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id}); r.GetDamagedGuid() != 0 {
+		fmt.Fprintln(a.stderr, "it was mended before. An error without a name may still be that of the old copy, which another mend does not end")
+	}
 	if fmt.Fprintln(a.stderr, "the present copy is put aside with all its states, which `tarn history`, `tarn file` and `tarn recover` still find"); c.DryRun {
 		return nil
 	}

@@ -4657,9 +4657,11 @@ type Replica struct {
 	// Output only: that of its pool, if known.
 	Integrity *PoolIntegrity `protobuf:"bytes,450,opt,name=integrity,proto3" json:"integrity,omitempty"`
 	// The GUID of the dataset that MendReplica has last ordered to be put aside.
-	DamagedGuid   uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DamagedGuid uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
+	// The epoch in which that order holds.
+	DamagedInEpoch uint64 `protobuf:"varint,452,opt,name=damaged_in_epoch,json=damagedInEpoch,proto3" json:"damaged_in_epoch,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
@@ -5017,6 +5019,13 @@ func (x *Replica) GetIntegrity() *PoolIntegrity {
 func (x *Replica) GetDamagedGuid() uint64 {
 	if x != nil {
 		return x.DamagedGuid
+	}
+	return 0
+}
+
+func (x *Replica) GetDamagedInEpoch() uint64 {
+	if x != nil {
+		return x.DamagedInEpoch
 	}
 	return 0
 }
@@ -11618,7 +11627,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xa4\x10\n" +
+	"replicated\"\xcf\x10\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -11674,7 +11683,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x12displaced_in_epoch\x18\xbb\x03 \x01(\x04R\x10displacedInEpoch\x12&\n" +
 	"\x0eplacement_wait\x18\xbc\x03 \x01(\tR\rplacementWait\x125\n" +
 	"\tintegrity\x18\xc2\x03 \x01(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12\"\n" +
-	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\x1a;\n" +
+	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\x12)\n" +
+	"\x10damaged_in_epoch\x18\xc4\x03 \x01(\x04R\x0edamagedInEpoch\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
