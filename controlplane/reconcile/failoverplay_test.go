@@ -102,6 +102,6 @@ func (p *player) by(a []string) error {
 
 // rot HOST gives its pool a data error without a name.
 func (p *player) rot(a []string) error {
-	p.hosts[a[0]].integrity = &tarnv1.PoolIntegrity{DataErrors: tarnv1.DataErrors_DATA_ERRORS_UNNAMED}
+	p.hosts[a[0]].health, p.hosts[a[0]].integrity = "ONLINE", &tarnv1.PoolIntegrity{DataErrors: tarnv1.DataErrors_DATA_ERRORS_UNNAMED}
 	return nil
 }

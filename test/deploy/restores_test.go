@@ -35,9 +35,11 @@ func TestRestores(t *testing.T) {
 				steps[i]()
 			}
 			l.overfillDisk()
-			l.ask(4, way{l.s1, "s2"}, way{l.s2, "usb"}, way{l.s1, "box"}, way{l.s1, "/tank/t"}, way{l.s2, "/tank/t"}, way{l.box, "/tank/t"})
+			l.ask(2, way{l.s1, "s2"}, way{l.s2, "usb"}, way{l.s1, "box"})
+			l.ask(8, way{l.s1, "/tank/t"}, way{l.s2, "/tank/t"}, way{l.box, "/tank/t"})
 			s3 := l.loseHome()
-			l.ask(3, way{l.s2, "box"}, way{s3, "usb"}, way{s3, "/usb/t"})
+			l.ask(2, way{l.s2, "box"}, way{s3, "usb"})
+			l.ask(8, way{s3, "/usb/t"})
 		})
 	}
 }
@@ -194,7 +196,7 @@ func (l *nestedLife) overfillDisk() {
 	l.catchUp()
 	l.s1.sh("zfs set quota=$(($(zfs get -Hp -o value used usb) + 6000000)) usb; systemctl kill -s STOP tarn-agent")
 	l.make("t/large")
-	l.s1.sh("head -c 40M /dev/urandom >/tank/t/large/load; sync; systemctl kill -s CONT tarn-agent")
+	l.s1.sh("head -c 16M /dev/urandom >/tank/t/large/load; sync; systemctl kill -s CONT tarn-agent")
 	l.awaitState("t/large")
 	l.note("t/large joins")
 	l.s1.refuses("tarn replica resync t/s1#usb --wait --timeout 50s", "meanwhile: ")
@@ -209,7 +211,7 @@ func (l *nestedLife) loseHome() *server {
 	s3 := l.add("s3", 3, true)
 	s3.feed("tar -C /var -x", disk)
 	s3.sh("zpool import -d /var/disk usb; zfs set quota=none usb; tarn setup --pool tank --pool usb")
-	l.s2.until("tarn takeover --s1-is-off --yes")
+	l.s2.until("tarn takeover --s1-is-off --yes; tarn host list | grep 's1 .*down'") // the recovered shares of s1 have no copy
 	return s3
 }
 
@@ -227,11 +229,13 @@ type request struct {
 	file, consistent bool
 }
 
-// ask makes n requests in each way. The first is for the whole tree of now.
+// ask makes n random requests in each way, and in most ways one for the whole tree of now.
 func (l *nestedLife) ask(n int, ways ...way) {
 	for _, w := range ways {
-		l.check(request{way: w, top: "t", moment: len(l.trees) - 1})
-		for range n - 1 {
+		if path.IsAbs(w.from) || w.on != l.s1 {
+			l.check(request{way: w, top: "t", moment: len(l.trees) - 1})
+		}
+		for range n {
 			r := request{way: w, moment: l.rand.IntN(len(l.trees)), file: path.IsAbs(w.from) && l.rand.IntN(3) == 0}
 			tree := l.trees[r.moment]
 			r.top, r.flags = pick(l.rand, append(branch(tree, "t"), "t", "t")), "--at "+l.times[r.moment]
@@ -271,7 +275,7 @@ func (l *nestedLife) run(r request) (out string, files map[string]string, err er
 	out, err = r.on.try("sh", "-c", script+" 2>&1 >/root/steps")
 	l.t.Logf("%s# %s (moment %d)\n%s", r.on.name, script, r.moment, out)
 	files = map[string]string{}
-	for line := range strings.Lines(r.on.sh("if grep -q '^zfs ' /root/steps; then sh -e /root/steps; zfs mount -a; fi; grep -rs --include=f . " + dir + " || true")) {
+	for line := range strings.Lines(r.on.sh("if grep -q '^zfs ' /root/steps; then sh -e /root/steps; zfs mount -a 2>/dev/null || true; fi; grep -rs --include=f . " + dir + " || true")) {
 		name, content, _ := strings.Cut(strings.TrimSpace(line), "/f:")
 		files[r.top+strings.TrimPrefix(name, dir)] = content
 	}

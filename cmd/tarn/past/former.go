@@ -120,7 +120,11 @@ func (t *Tree) chooseFormer(all []zfs.Dataset, byDir map[string]replicas, sets m
 		for _, d := range set {
 			dirs[d.Name] = append(dirs[d.Name], dir)
 		}
-		add(newFileSystem(dir, set[0]), set, !isDivergent(set[0]) && wasNear[idOf(set[0])])
+		f := newFileSystem(dir, set[0])
+		if wasNear[f.id] && !t.journal.Last(f.id).Until.IsZero() { // an off-site copy, whose path may be another member's now
+			f.dir = t.journal.Last(f.id).Name
+		}
+		add(f, set, wasNear[f.id])
 	}
 	departed := slices.DeleteFunc(slices.Clone(all), func(d zfs.Dataset) bool { return d.Volume || leftAt(d).IsZero() })
 	slices.SortFunc(departed, func(a, b zfs.Dataset) int { return leftAt(b).Compare(leftAt(a)) })
