@@ -148,7 +148,7 @@ func (l *lender) grant(peerHostID string) (stream.Grant, error) {
 		return stream.Grant{}, fmt.Errorf("host %s recovers nothing from replica %s yet: %w", peerHostID, a.GetReplicaId(), stream.ErrDenied)
 	}
 	g := stream.Grant{Dataset: d.Name, Epoch: a.GetEpoch(), Raw: d.Encrypted, Flags: inventory.FlagsOf(d), Replicas: []string{a.GetPeers()[i].GetReplicaId()}}
-	g.Until = zfs.GUID(a.GetOffsite().GetLentUntil())
+	g.Until, g.LastOnly = zfs.GUID(a.GetOffsite().GetLentUntil()), a.GetOffsite().GetLentWithoutHistory()
 	g.Past = func(_ string, _ []zfs.GUID, versions zfs.History) map[zfs.GUID]bool {
 		all := map[zfs.GUID]bool{}
 		for _, v := range versions {

@@ -11,10 +11,12 @@ import (
 // The state keeps the results of scrubs and the ends of hosts' certificates. Both change seldom, and are needed while the
 // disk or the host is away.
 
-// usesUpkeep reports whether a command has those, or mends a replica. It then needs Version11.
+// usesUpkeep reports whether a command has those, mends a replica, or recovers one state alone. It then needs Version11.
 func usesUpkeep(cmd *raftv1.Command) bool {
 	return len(cmd.GetResyncReplica().GetDamagedGuids()) > 0 || slices.ContainsFunc(cmd.GetTransitions().GetHosts(), func(t *raftv1.HostTransition) bool {
 		return t.GetCertificateEndsAt() != nil || len(t.GetIntegrity()) > 0
+	}) || slices.ContainsFunc(cmd.GetBeginRecovery().GetFound(), func(f *raftv1.FoundCopy) bool {
+		return f.GetSource().GetOffsite().GetLentWithoutHistory()
 	})
 }
 

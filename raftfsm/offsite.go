@@ -64,7 +64,7 @@ func (tx *txn) setReplicaOffsite(c *raftv1.SetReplicaOffsite) (*tarnv1.Replica, 
 	next.Offsite = offsiteSettings(c.GetOffsite(), !IsOffsite(old))
 	if was := old.GetOffsite(); was != nil {
 		next.Offsite.SyncedAt, next.Offsite.PoolGuid, next.Offsite.DeletedSnapshots, next.Offsite.LentGuid = was.GetSyncedAt(), was.GetPoolGuid(), was.GetDeletedSnapshots(), was.GetLentGuid()
-		next.Offsite.LentUntil = was.GetLentUntil()
+		next.Offsite.LentUntil, next.Offsite.LentWithoutHistory = was.GetLentUntil(), was.GetLentWithoutHistory()
 	}
 	return tx.saveReplica(old, next), nil
 }

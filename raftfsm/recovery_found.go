@@ -103,6 +103,7 @@ func (tx *txn) foundSource(s *tarnv1.Share, said *tarnv1.Replica) *Error {
 	}
 	r := tx.newReplica(&tarnv1.Replica{Id: said.GetId(), Pool: said.GetPool()}, s, host)
 	r.Dataset, r.Container, r.Offsite, r.ReplicaState = "", "", offsiteSettings(nil, !host.GetOffsite()), tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
+	r.Offsite.LentWithoutHistory = said.GetOffsite().GetLentWithoutHistory()
 	if r.Offsite.LentGuid, r.Offsite.LentUntil = said.GetOffsite().GetLentGuid(), said.GetOffsite().GetLentUntil(); known {
 		r = tx.changeReplica(old)
 	}

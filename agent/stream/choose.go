@@ -158,3 +158,9 @@ func find(versions []zfs.Version, guid zfs.GUID, bookmarks bool) (found zfs.Vers
 	}
 	return found, ok
 }
+
+// lastOnly returns the newest snapshot, and the versions that the receiver has.
+func lastOnly(versions []zfs.Version, have []zfs.GUID) []zfs.Version {
+	last := zfs.History(versions).Newest().GUID
+	return slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return v.GUID != last && !slices.Contains(have, v.GUID) })
+}

@@ -151,7 +151,9 @@ func (s *Server) estimate(ctx context.Context, req pullBody, p plan, sr zfs.Send
 }
 
 func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, req pullBody) (plan, error) {
-	versions = upTo(versions, g.Until, req.Have)
+	if versions = upTo(versions, g.Until, req.Have); g.LastOnly {
+		versions = lastOnly(versions, req.Have)
+	}
 	var past map[zfs.GUID]bool
 	if g.Past != nil && req.Want == 0 {
 		past = g.Past(req.Replica, req.Have, versions)

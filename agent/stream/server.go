@@ -62,6 +62,8 @@ type Grant struct {
 	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
 	// Until is the last snapshot to send, or 0 for the newest.
 	Until zfs.GUID
+	// LastOnly leaves out all snapshots before that one, also users'.
+	LastOnly bool
 	// Properties reads the share's ZFS properties. Optional.
 	Properties func(ctx context.Context) (Properties, error)
 	// InPlace is the id of the source replica if users may rename Dataset, and otherwise "".

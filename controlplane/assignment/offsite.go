@@ -16,7 +16,7 @@ import (
 func (f *facts) fillOffsite(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	own := r.GetOffsite()
 	a.Offsite, a.Exports = &tarnv1.Offsite{Rpo: own.GetRpo(), Hours: own.GetHours(), Local: own.GetLocal(), PoolGuid: own.GetPoolGuid(), LentGuid: own.GetLentGuid()}, nil
-	a.Offsite.LentUntil = own.GetLentUntil()
+	a.Offsite.LentUntil, a.Offsite.LentWithoutHistory = own.GetLentUntil(), own.GetLentWithoutHistory()
 	if own.GetLocal() { // it is not mounted, and the share's path is taken on its host
 		a.ReplicationType, a.Path, a.Tree = tarnv1.ReplicationType_REPLICATION_TYPE_DR, "", raftfsm.WithOwnPaths(a.GetTree())
 	}

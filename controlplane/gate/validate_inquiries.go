@@ -68,6 +68,9 @@ func addInquiryRules(r rules) {
 		if c.state(m); m.GetAt() != nil && len(m.GetNames()) != 1 {
 			c.fail("at", "is for one share, which has to be named")
 		}
+		if m.GetWithoutHistory() && m.GetAt() == nil {
+			c.fail("without_history", "needs a time")
+		}
 	})
 	on(r, func(c *checker, m *tarnv1.MendReplicaRequest) { c.id("id", m.GetId()) })
 	on(r, func(c *checker, m *tarnv1.CheckRecoveryRequest) {

@@ -24,7 +24,11 @@ func (s *State) Following(rep *tarnv1.Replica, ownerID string, now time.Time) *t
 		return orNil(o, r)
 	}
 	if synced := rep.GetOffsite().GetSyncedAt(); o.GetLag() == nil && synced != nil {
-		o.Lag = durationpb.New(max(0, now.Sub(synced.AsTime())))
+		at := synced.AsTime() // the log's time may be an hour older than the last report's
+		if r != nil && !r.asOwner {
+			at = later(at, r.equalAt)
+		}
+		o.Lag = durationpb.New(max(0, now.Sub(at)))
 	}
 	if o.GetLag() == nil {
 		setMinimumLag(o, rep, r, since, now)

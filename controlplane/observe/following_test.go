@@ -159,3 +159,18 @@ func TestASilentHostAcceptsNoWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEjectedCopyLagsFromItsLastReport(t *testing.T) {
+	s, err := New(Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Lead(at(0))
+	for i, lag := range []*durationpb.Duration{durationpb.New(0), nil} {
+		s.Report(&tarnv1.ReportRequest{HostId: "h", SessionId: "s", Sequence: uint64(i + 1), Replicas: []*tarnv1.ReplicaReport{{ReplicaId: "c", Lag: lag}}}, at(30*time.Minute))
+	}
+	ejected := &tarnv1.Replica{Id: "c", Offsite: &tarnv1.Offsite{SyncedAt: timestamppb.New(at(0))}}
+	if lag := s.Following(ejected, "o", at(31*time.Minute)).GetLag().AsDuration(); lag != time.Minute {
+		t.Errorf("it lags %s, want a minute", lag)
+	}
+}

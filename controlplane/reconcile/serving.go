@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -64,7 +65,8 @@ func (o Owner) serving(share *tarnv1.Share) *tarnv1.Serving {
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING:
 		return o.servingInPromotion(f)
 	case raftfsm.Recovering(share):
-		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, o.Heard.Since, "it is being recovered, and waits for "+o.Waits.Text)
+		since := slices.MaxFunc([]time.Time{o.Heard.Since, share.GetCreatedAt().AsTime()}, time.Time.Compare)
+		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, since, "it is being recovered, and waits for "+o.Waits.Text)
 	case raftfsm.Unsettled(share):
 		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, o.Heard.Since, "nobody may write after the restore; it waits for "+o.Waits.Text)
 	}

@@ -76,12 +76,21 @@ func (item *Item) labelOf(c *tarnv1.StoredCopy) *tarnv1.CopyLabel {
 	return label
 }
 
+// withoutHistory reports whether only the last state of a copy comes. One unreadable state would stop all later ones.
+func (item *Item) withoutHistory(c *tarnv1.StoredCopy) bool {
+	return item.plan.Request.GetWithoutHistory() || c.GetDivergentReason() == tarnv1.DivergentReason_DIVERGENT_REASON_DAMAGED
+}
+
 // summarize adds up the copies of an item.
 func (item *Item) summarize(newest bool) {
 	item.Group, item.Recorded = item.labelOf(item.copies[0]).GetTree() != nil, map[string]*tarnv1.RecordedDataset{}
 	var last time.Time
 	for _, c := range item.copies {
-		item.Datasets, item.States, item.UsedBytes = item.GetDatasets()+1, item.GetStates()+c.GetStates(), item.GetUsedBytes()+c.GetUsedBytes()
+		states := c.GetStates()
+		if item.withoutHistory(c) {
+			states = 1
+		}
+		item.Datasets, item.States, item.UsedBytes = item.GetDatasets()+1, item.GetStates()+states, item.GetUsedBytes()+c.GetUsedBytes()
 		if at := cmp.Or(c.GetAtTime().GetTakenAt(), c.GetNewestAt()).AsTime(); at.After(last) {
 			last = at
 		}
@@ -89,7 +98,7 @@ func (item *Item) summarize(newest bool) {
 			item.Earliest = at
 		}
 		row := &tarnv1.RecoveredDataset{Name: item.names[c].full, State: cmp.Or(c.GetAtTime(), &tarnv1.RecoveryGoal{TakenAt: c.GetNewestAt()}), UsedBytes: c.GetUsedBytes()}
-		row.PutAside = c.GetDivergent()
+		row.PutAside, row.WithoutHistory = c.GetDivergent(), item.withoutHistory(c)
 		if item.Rows = append(item.Rows, row); item.GetDataset() != "" && !c.GetLabel().GetTree().GetContainer() {
 			row.Dataset = path.Join(item.GetDataset(), item.labelOf(c).GetMemberName())
 		}
@@ -144,6 +153,7 @@ func (r *planner) found(item *Item, c *tarnv1.StoredCopy, newID func() string) *
 	}
 	if item.fresh {
 		f.Share.Id, f.Source.Id, f.Source.Offsite = r.freshID(item, c), newID(), &tarnv1.Offsite{LentGuid: c.GetGuid(), LentUntil: c.GetAtTime().GetGuid()}
+		f.Source.Offsite.LentWithoutHistory = item.withoutHistory(c)
 	}
 	return f
 }

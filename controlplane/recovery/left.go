@@ -46,6 +46,9 @@ func (r *planner) leftBehind(items []*Item) (left []*tarnv1.LeftCopy) {
 
 // concerns reports whether a copy that does not come back is worth naming. alive says that its share lives at home.
 func (r *planner) concerns(c *tarnv1.StoredCopy, items []*Item, coming arrivals, alive bool) bool {
+	if own := coming[c.GetShareId()]; r.Request.GetAt() != nil && own != nil && own.GetDivergent() && !c.GetDivergent() {
+		return false // it has taken the place of the copy that comes
+	}
 	if len(r.Request.GetNames()) > 0 {
 		own := cmp.Or(coming[c.GetShareId()], coming[c.GetName()])
 		return own != nil && !own.GetDivergent() && !r.isCurrent(c, alive) || slices.ContainsFunc(items, func(item *Item) bool { return wasBelow(c, item.Root()) })

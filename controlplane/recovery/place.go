@@ -112,6 +112,9 @@ func (r *planner) freshID(item *Item, c *tarnv1.StoredCopy) string {
 	if c == item.Root() && r.Request.GetAlone() {
 		key = append(key, " alone"...)
 	}
+	if c == item.Root() && r.Request.GetWithoutHistory() {
+		key = append(key, " without history"...)
+	}
 	if c == item.Root() && r.Request.GetAt() != nil {
 		for _, each := range item.copies {
 			key = fmt.Append(key, " ", each.GetAtTime().GetGuid())

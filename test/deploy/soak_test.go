@@ -18,6 +18,7 @@ var soakTime = flag.Duration("soak", 30*time.Minute, "how long TestSoak changes 
 type footprint struct{ goroutines, files, heap int }
 
 // TestSoak lets shares, members and snapshots come and go. Afterwards the daemons must be as small as after the first rounds.
+// The nodes' bounded logs are filled first. A heap may grow by a fifth of its size without those.
 func TestSoak(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
 		t.Skip("skipped: takes over half an hour; run make suite-soak")
@@ -36,14 +37,16 @@ func TestSoak(t *testing.T) {
 	for ; round < 3; round++ {
 		s1.soakRound(round)
 	}
-	before := footprints(s1, s2)
-	t.Log(before)
+	young := footprints(15*time.Second, s1, s2)
+	s1.fillLogs()
+	before := footprints(idleConnection, s1, s2)
+	t.Log(young, before)
 	for end := time.Now().Add(*soakTime); time.Now().Before(end); round++ {
 		s1.soakRound(round)
 	}
-	for name, now := range footprints(s1, s2) {
+	for name, now := range footprints(idleConnection, s1, s2) {
 		t.Logf("FIGURE %s: %+v, and after %d rounds %+v", name, before[name], round, now)
-		if was := before[name]; now.goroutines > was.goroutines || now.files > was.files || now.heap > was.heap+was.heap/5 {
+		if was := before[name]; now.goroutines > was.goroutines || now.files > was.files || now.heap > was.heap+min(was.heap, young[name].heap)/5 {
 			t.Errorf("%s has grown", name)
 		}
 	}
@@ -67,13 +70,25 @@ func (v *server) soakRound(n int) {
 	sh("tarn replica divergent purge t --reason soak --yes --wait")
 }
 
-// footprints returns the least resources that each daemon uses within the time after which idle connections are closed.
-func footprints(servers ...*server) map[string]footprint {
+// fillLogs makes as many changes as the audit log keeps in memory. The recent changes and Raft's cache have fewer.
+func (v *server) fillLogs() {
+	v.sh("cd /root; tarn user create filler --role operator --token-file token")
+	for range 10 {
+		v.sh(`cd /root; curl -sSf -Z --parallel-max 32 --cacert token.ca.pem -H "Authorization: Bearer $(cat token)" -H 'Content-Type: application/json' \
+			-d "{\"id\": \"$(tarn -q share show t)\", \"description\": \"soak\"}" 'https://192.0.2.1:7400/tarn.v1.ShareService/UpdateShare?n=[1-1000]' >/dev/null`)
+	}
+}
+
+// idleConnection is longer than an unused connection stays open.
+const idleConnection = 130 * time.Second
+
+// footprints returns the least resources that each daemon uses within some time.
+func footprints(within time.Duration, servers ...*server) map[string]footprint {
 	const script = `cd /var/tmp; url=http://127.0.0.1:%d; curl -s "$url/debug/pprof/goroutine?debug=1" >%[1]d.last; cp -n %[1]d.last %[1]d.first
 		curl -s $url/metrics | awk '/^(go_goroutines|process_open_fds) / {printf "%%s ", $2}'
 		curl -so /dev/null "$url/debug/pprof/heap?gc=1"; curl -s "$url/debug/pprof/heap?gc=1&debug=1" | awk '/^# HeapAlloc/ {print $4}'`
 	least := map[string]footprint{}
-	for tick, end := time.Tick(7*time.Second), time.Now().Add(130*time.Second); time.Now().Before(end); <-tick {
+	for tick, end := time.Tick(7*time.Second), time.Now().Add(within); time.Now().Before(end); <-tick {
 		for _, v := range servers {
 			for daemon, port := range map[string]int{"the node of ": 7401, "the agent of ": 7411} {
 				var f footprint

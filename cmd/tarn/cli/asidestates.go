@@ -25,7 +25,7 @@ func spanOf(d *tarnv1.DivergentDetail, kept []*tarnv1.HistoryState) string {
 		return fmt.Sprintf("up to %s that no replica has, from %s to %s", command.Plural(len(own)+unlisted, "state"), localText(d.GetOldestAt()), localText(last.GetCreatedAt()))
 	}
 	if len(own) == 0 {
-		return "only states that a replica has, too"
+		return "only states that a replica has, too, though perhaps on another host"
 	}
 	return fmt.Sprintf("%s that no replica has, from %s to %s", command.Plural(len(own), "state"), localText(own[0].GetCreatedAt()), localText(own[len(own)-1].GetCreatedAt()))
 }

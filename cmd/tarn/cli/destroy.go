@@ -47,7 +47,9 @@ func (a *app) checkDeletable(ctx context.Context, t target[*tarnv1.Share]) (used
 		return "", fail(exitRefused, "nothing was done: share %s has %d replicas", t.ref, len(ids)).
 			next("delete one first, and a second one goes with it: `tarn replica delete %s --wait`", ids[len(ids)-1])
 	}
-	counted := slices.DeleteFunc(slices.Clone(replicas.GetReplicas()), func(r *tarnv1.Replica) bool { return r.GetSpareFor() != "" || r.GetMovesFrom() != "" })
+	counted := slices.DeleteFunc(slices.Clone(replicas.GetReplicas()), func(r *tarnv1.Replica) bool {
+		return r.GetSpareFor() != "" || r.GetMovesFrom() != "" || r.GetOffsite().GetLentGuid() != 0
+	})
 	for _, r := range counted {
 		if len(counted) > max(1, wanted) && !isActive(r) {
 			return "", fail(exitRefused, "nothing was done: share %s has %d replicas", t.ref, len(counted)).

@@ -305,6 +305,9 @@ func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.Divergen
 // awaitPurged waits until the host has confirmed that the copy is destroyed.
 func (c *divergentPurge) awaitPurged(ctx context.Context, a *app, purged *tarnv1.DivergentCopy) error {
 	a.SetPending("the copy is destroyed all the same", "`tarn replica divergent list --all` shows when it is gone")
+	if h, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: purged.GetHostId()}); h.GetOffsite() {
+		fmt.Fprintf(a.stderr, "%s is off-site, and keeps the copy for its hold time, unless `tarn offsite release` is run there\n", h.GetName())
+	}
 	err := a.await(ctx, c.waitFlags, "purge", func(ctx context.Context) (progress, error) {
 		found, err := a.api.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 		if err != nil {

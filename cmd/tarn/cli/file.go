@@ -182,7 +182,7 @@ func (c *fileRestore) Run(ctx context.Context, a *app) error {
 			}
 		}
 		if !t.Live() && done.Files > 0 {
-			defer fmt.Fprintln(a.stderr, "this is a copy's host; `rsync -aHAXS` takes the files to the active one with their attributes")
+			defer fmt.Fprintln(a.stderr, "the files are from a copy; `rsync -aHAXS` takes them to another host with their attributes")
 		}
 		return c.report(a, t, done, when)
 	})

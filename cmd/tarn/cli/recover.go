@@ -38,11 +38,12 @@ type recoverFlags struct {
 }
 
 type recoverCmd struct {
-	Name  string `arg:"" optional:"" help:"Name or id of a share, a group or a member, or the dataset of a copy. Without it, list the copies."`
-	From  string `required:"" help:"Host that has the copy, as HOST or HOST#POOL, or a pool of this machine." placeholder:"HOST"`
-	Into  string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former owner is known to be lost. For a backup it may be a pool." placeholder:"DATASET"`
-	Alone bool   `help:"Leave the datasets below it behind."`
-	At    moment `help:"Make a new share whose history ends with the state at this time: ${times}." placeholder:"TIME"`
+	Name      string `arg:"" optional:"" help:"Name or id of a share, a group or a member, or the dataset of a copy. Without it, list the copies."`
+	From      string `required:"" help:"Host that has the copy, as HOST or HOST#POOL, or a pool of this machine." placeholder:"HOST"`
+	Into      string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former owner is known to be lost. For a backup it may be a pool." placeholder:"DATASET"`
+	Alone     bool   `help:"Leave the datasets below it behind."`
+	At        moment `help:"Make a new share whose history ends with the state at this time: ${times}." placeholder:"TIME"`
+	NoHistory bool   `help:"Bring only the last state, as when an older one is damaged. It makes a new share."`
 	consistentFlag
 	recoverFlags
 }
@@ -53,7 +54,7 @@ func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	if c.Name == "" {
 		return c.list(ctx, a)
 	}
-	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true, Alone: c.Alone}
+	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: []string{c.Name}, Into: strings.TrimSuffix(c.Into, "/"), Beside: true, Alone: c.Alone, WithoutHistory: c.NoHistory}
 	if req.GetInto() != "" && !strings.Contains(req.GetInto(), "/") {
 		c.pool, req.Into = req.GetInto(), req.GetInto()+"/"+naming.FormerRoot
 	}
@@ -63,7 +64,7 @@ func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 			return err
 		}
 	}
-	if req.At, req.Consistent = c.At.Timestamp, c.Consistent; c.Consistent && req.At == nil {
+	if req.At, req.Consistent = c.At.Timestamp, c.Consistent; (c.Consistent || c.NoHistory) && req.At == nil {
 		req.At = timestamppb.Now()
 	}
 	err := c.recover(ctx, a, req)
@@ -380,7 +381,7 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 	p = progress{text: "receives", fraction: -1}
 	for _, r := range all {
 		if why := display.ReplicaError(r); why != "" && (p.text == "receives" || !r.GetObserved().GetError().GetRetrying()) {
-			p.text = parts[r.GetShareId()].GetName() + ": " + why
+			p.text = parts[r.GetShareId()].GetName() + ": " + why + unreadableAdvice(r)
 		}
 		if t := r.GetObserved().GetTransfer(); t != nil {
 			p.figures = ", " + transferText(t)

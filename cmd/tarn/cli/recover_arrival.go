@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -29,7 +30,11 @@ func printRows(w io.Writer, rows []*tarnv1.RecoveredDataset) {
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
-		fmt.Fprintf(table, "    %s\t%s\t%s\n", command.Printable(row.GetName()), localText(row.GetState().GetTakenAt()), bytesText(row.GetUsedBytes())+asideText(row.GetPutAside()))
+		size := bytesText(row.GetUsedBytes())
+		if row.GetWithoutHistory() {
+			size = "up to " + size + ", without its history"
+		}
+		fmt.Fprintf(table, "    %s\t%s\t%s\n", command.Printable(row.GetName()), localText(row.GetState().GetTakenAt()), size+asideText(row.GetPutAside()))
 	}
 	_ = table.Flush() // the plan goes to the terminal
 }
@@ -172,4 +177,36 @@ func (c *recoverFlags) finishBackups(a *app, host string, plan *tarnv1.Recovery,
 		all.printNextSteps(a.stdout, host, unset)
 	}
 	return nil
+}
+
+// unreadableAdvice returns the way around the error of a replica that is being recovered, if its source may be damaged.
+func unreadableAdvice(r *tarnv1.Replica) string {
+	switch r.GetObserved().GetError().GetCode() {
+	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_CORRUPT, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE, // a send that fails cuts its stream short
+		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE:
+		return ". If the copy is damaged, `tarn recover` with --no-history and another --into skips its old states, and `tarn file` on its host reads the sound files"
+	default:
+		return ""
+	}
+}
+
+// giveUpRecovery ends the recovery of a new share, and reports whether there was one. The copy that it reads stays.
+func (a *app) giveUpRecovery(ctx context.Context, s *tarnv1.Share, timeout time.Duration) (bool, error) {
+	source := &tarnv1.GetRequest{Id: s.GetFencing().GetRecoveringFrom()}
+	if source.GetId() == "" || s.GetMemberName() != "" {
+		return false, nil
+	}
+	if r, _ := a.api.Replicas.GetReplica(ctx, source); r.GetOffsite().GetLentGuid() == 0 {
+		return false, nil
+	}
+	if _, err := a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: source.GetId()}); err != nil {
+		return false, err
+	}
+	a.SetPending("the recovery ends all the same", "then `tarn share delete "+s.GetId()+" --force` removes its share")
+	return true, a.await(ctx, waitFlags{Timeout: timeout}, "its recovery", func(ctx context.Context) (progress, error) {
+		if _, err := a.api.Replicas.GetReplica(ctx, source); err != nil {
+			return deletionProgress(err)
+		}
+		return progress{text: "is given up", fraction: -1}, nil
+	})
 }

@@ -145,7 +145,11 @@ func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error
 	return deleteInTurn(a, shares, func(t target[*tarnv1.Share]) error {
 		id, ref := t.record.GetId(), t.ref
 		a.held = blockingHost{share: id, hint: forceHint}
-		if _, err := api.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: id, Force: c.Force}); err != nil {
+		unfinished, err := a.giveUpRecovery(ctx, t.record, c.Timeout)
+		if err != nil {
+			return err
+		}
+		if _, err := api.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: id, Force: c.Force || unfinished}); err != nil {
 			return err
 		}
 		err = a.awaitGone(ctx, c.waitFlags, "share "+ref, func(ctx context.Context) (tarnv1.Status, error) {

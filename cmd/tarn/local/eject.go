@@ -58,7 +58,7 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 func (c *PoolEjectCmd) catchUp(ctx context.Context, a *App, host string) (current bool, result string) {
 	moment := time.Now().Format(time.RFC3339)
 	if err := a.API.CatchUp(ctx, host, c.Pool); err != nil {
-		return false, "it is behind, and lacks the newest states: " + command.ErrorText(err)
+		return false, "it was not brought up to date: " + command.ErrorText(err)
 	}
 	return true, "its copies have all that was written before " + moment
 }

@@ -133,7 +133,11 @@ func (c *OffsiteReleaseCmd) Run(ctx context.Context, a *App) error {
 		if err := a.Confirm(ctx, c.Yes, "This carries out %s at the next contact with home. The data are gone for good.", command.Plural(len(orders), "order")); err != nil {
 			return err
 		}
-		return b.Release(orders)
+		if err := b.Release(orders); err != nil {
+			return err
+		}
+		fmt.Fprintf(a.Stderr, "released %s; `tarn offsite list` shows when the data are gone, after the next contact with home\n", command.Plural(len(orders), "order"))
+		return nil
 	})
 }
 

@@ -3599,9 +3599,11 @@ type RecoverSharesRequest struct {
 	// A member comes back without the members below it.
 	Alone bool `protobuf:"varint,440,opt,name=alone,proto3" json:"alone,omitempty"`
 	// Change nothing, and return each share, group and backup of which the host has a copy in Recovery.left.
-	List          bool `protobuf:"varint,441,opt,name=list,proto3" json:"list,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	List bool `protobuf:"varint,441,opt,name=list,proto3" json:"list,omitempty"`
+	// With at: bring that state alone, as when an older one cannot be read.
+	WithoutHistory bool `protobuf:"varint,450,opt,name=without_history,json=withoutHistory,proto3" json:"without_history,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RecoverSharesRequest) Reset() {
@@ -3707,6 +3709,13 @@ func (x *RecoverSharesRequest) GetAlone() bool {
 func (x *RecoverSharesRequest) GetList() bool {
 	if x != nil {
 		return x.List
+	}
+	return false
+}
+
+func (x *RecoverSharesRequest) GetWithoutHistory() bool {
+	if x != nil {
+		return x.WithoutHistory
 	}
 	return false
 }
@@ -3968,9 +3977,11 @@ type RecoveredDataset struct {
 	// Without the datasets below it.
 	UsedBytes int64 `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	// The state is from a divergent copy: it was undone later, or its dataset has left the tree.
-	PutAside      bool `protobuf:"varint,450,opt,name=put_aside,json=putAside,proto3" json:"put_aside,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PutAside bool `protobuf:"varint,450,opt,name=put_aside,json=putAside,proto3" json:"put_aside,omitempty"`
+	// It comes with that state alone, by request or because its copy is damaged.
+	WithoutHistory bool `protobuf:"varint,451,opt,name=without_history,json=withoutHistory,proto3" json:"without_history,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RecoveredDataset) Reset() {
@@ -4034,6 +4045,13 @@ func (x *RecoveredDataset) GetUsedBytes() int64 {
 func (x *RecoveredDataset) GetPutAside() bool {
 	if x != nil {
 		return x.PutAside
+	}
+	return false
+}
+
+func (x *RecoveredDataset) GetWithoutHistory() bool {
+	if x != nil {
+		return x.WithoutHistory
 	}
 	return false
 }
@@ -8067,7 +8085,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x15RecoverReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xb9\x02\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xe3\x02\n" +
 	"\x14RecoverSharesRequest\x12\x1b\n" +
 	"\tfrom_host\x18\x01 \x01(\tR\bfromHost\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x17\n" +
@@ -8081,7 +8099,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"consistent\x18\xaf\x03 \x01(\bR\n" +
 	"consistent\x12\x15\n" +
 	"\x05alone\x18\xb8\x03 \x01(\bR\x05alone\x12\x13\n" +
-	"\x04list\x18\xb9\x03 \x01(\bR\x04list\"\x85\x01\n" +
+	"\x04list\x18\xb9\x03 \x01(\bR\x04list\x12(\n" +
+	"\x0fwithout_history\x18\xc2\x03 \x01(\bR\x0ewithoutHistory\"\x85\x01\n" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
@@ -8108,14 +8127,15 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xaa\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xd4\x01\n" +
 	"\x10RecoveredDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
 	"\x05state\x18\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x05state\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x04 \x01(\x03R\tusedBytes\x12\x1c\n" +
-	"\tput_aside\x18\xc2\x03 \x01(\bR\bputAside\"\xf6\x01\n" +
+	"\tput_aside\x18\xc2\x03 \x01(\bR\bputAside\x12(\n" +
+	"\x0fwithout_history\x18\xc3\x03 \x01(\bR\x0ewithoutHistory\"\xf6\x01\n" +
 	"\bLeftCopy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +

@@ -10463,9 +10463,11 @@ type Offsite struct {
 	// which is a copy of another share.
 	LentGuid uint64 `protobuf:"fixed64,412,opt,name=lent_guid,json=lentGuid,proto3" json:"lent_guid,omitempty"`
 	// Output only. With lent_guid: the last state that the recovery brings. 0 means the newest.
-	LentUntil     uint64 `protobuf:"fixed64,430,opt,name=lent_until,json=lentUntil,proto3" json:"lent_until,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LentUntil uint64 `protobuf:"fixed64,430,opt,name=lent_until,json=lentUntil,proto3" json:"lent_until,omitempty"`
+	// Output only. With lent_guid: the recovery brings its last state alone.
+	LentWithoutHistory bool `protobuf:"varint,450,opt,name=lent_without_history,json=lentWithoutHistory,proto3" json:"lent_without_history,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Offsite) Reset() {
@@ -10559,6 +10561,13 @@ func (x *Offsite) GetLentUntil() uint64 {
 		return x.LentUntil
 	}
 	return 0
+}
+
+func (x *Offsite) GetLentWithoutHistory() bool {
+	if x != nil {
+		return x.LentWithoutHistory
+	}
+	return false
 }
 
 // DeletedSnapshot is a user's snapshot that a replica has yet to remove.
@@ -12281,7 +12290,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
-	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\xdf\x02\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\x92\x03\n" +
 	"\aOffsite\x12+\n" +
 	"\x03rpo\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03rpo\x12\x14\n" +
 	"\x05hours\x18\x02 \x01(\tR\x05hours\x12\x1d\n" +
@@ -12293,7 +12302,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x11deleted_snapshots\x18\x9b\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x10deletedSnapshots\x12\x1c\n" +
 	"\tlent_guid\x18\x9c\x03 \x01(\x06R\blentGuid\x12\x1e\n" +
 	"\n" +
-	"lent_until\x18\xae\x03 \x01(\x06R\tlentUntil\"B\n" +
+	"lent_until\x18\xae\x03 \x01(\x06R\tlentUntil\x121\n" +
+	"\x14lent_without_history\x18\xc2\x03 \x01(\bR\x12lentWithoutHistory\"B\n" +
 	"\x0fDeletedSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vformer_name\x18\x02 \x01(\tR\n" +
