@@ -33,6 +33,7 @@ func TestYears(t *testing.T) {
 	}
 	s.step("upkeep", s.followsWarnings)
 	s.step("rot", s.mendsALockedCopy)
+	s.step("pruning", s.prunesOldStates)
 }
 
 func (s *site) writeOnDay(day int) {
@@ -60,13 +61,18 @@ func (s *site) measureIdleWrites() {
 	s.together(s1.runs(script), s2.runs(script))
 }
 
-// followsWarnings does as the problems of an old cluster say. An hour after a jump of the clocks, the old states go.
+// followsWarnings does as the problems of an old cluster say. It also lets the hour pass in which agents doubt their clocks.
 func (s *site) followsWarnings() {
 	s.says(s.until(s1, "tarn status | grep 'zpool scrub tank' && tarn status"), "tarn pki renew")
 	const upkeep = "date -s 2hours; zpool scrub -w tank; tarn pki renew; systemctl restart tarn-controlplane tarn-agent"
 	s.together(s1.runs(upkeep), s2.runs(upkeep))
 	s.until(s1, "tarn check && tarn replica show safe/s2 | grep -i 'clean scrub  *20'")
+}
+
+// prunesOldStates makes as many states as always stay, so that the policy decides about the older ones.
+func (s *site) prunesOldStates() {
 	s.writeOnDay(3469)
+	s.sh(s1, "for n in $(seq 16); do echo $n >/tank/home/n; sync; tarn replica resync home/s2 --wait; done")
 	for _, m := range []machine{s1, s2} {
 		s.until(m, `test "$(cat /tank/home/.zfs/snapshot/*/day | sort -nu | grep -vx 365 | xargs)" = '3468 3469'`) // that of day 365 was current until the last boot
 	}

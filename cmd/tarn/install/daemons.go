@@ -124,7 +124,7 @@ func checkCertificate(whose, dir, renew string) Finding {
 	authority, _ := identity.AuthorityEnd(m.CAPEM()) // LoadMaterial has already parsed it
 	switch loose := identity.Loose(filepath.Join(dir, identity.NodeKeyFile), filepath.Join(dir, identity.CAKeyFile)); {
 	case time.Until(authority) < 365*24*time.Hour:
-		return Wrong(subject, "tarn pki renew, on each control-plane node", "the authority ends on %s", authority.Format(time.DateOnly))
+		return Wrong(subject, "tarn pki renew, on each control-plane node; agents follow within a week", "the authority ends on %s", authority.Format(time.DateOnly))
 	case time.Until(m.NotAfter()) < 24*time.Hour:
 		return Wrong(subject, renew, "that of the %s was not renewed; its end is %s", whose, m.NotAfter().Format(time.RFC3339))
 	case len(loose) > 0:
