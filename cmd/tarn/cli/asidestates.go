@@ -63,3 +63,17 @@ func (a *app) printAside(ctx context.Context, h *tarnv1.ShareHistory) {
 		a.printSpans(ctx, all, h.GetStates())
 	}
 }
+
+// printHolds names the off-site hosts of some divergent copies, since a purge waits there.
+func (a *app) printHolds(ctx context.Context, purged ...*tarnv1.DivergentCopy) {
+	asked := map[string]bool{}
+	for _, c := range purged {
+		if asked[c.GetHostId()] {
+			continue
+		}
+		asked[c.GetHostId()] = true
+		if h, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.GetHostId()}); h.GetOffsite() {
+			fmt.Fprintf(a.stderr, "%s is off-site, and keeps its copies for its hold time, unless `tarn offsite release` is run there\n", h.GetName())
+		}
+	}
+}

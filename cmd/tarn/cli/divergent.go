@@ -223,7 +223,7 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 	if err != nil {
 		return err
 	}
-	if c.Wait {
+	if a.printHolds(ctx, found); c.Wait {
 		return c.awaitPurged(ctx, a, found)
 	}
 	return copyView.printOne(a, a.stdout, found)
@@ -249,6 +249,7 @@ func (c *divergentPurge) purgeAll(ctx context.Context, a *app, s *tarnv1.Share) 
 	if err := c.confirmAll(ctx, a, all); err != nil {
 		return err
 	}
+	a.printHolds(ctx, all...)
 	for part := range slices.Chunk(all, purgesAtOnce) {
 		for _, d := range part {
 			if _, err := a.api.Replicas.PurgeDivergentCopy(ctx, &tarnv1.PurgeDivergentCopyRequest{Guid: d.GetGuid(), HostId: d.GetHostId(), Reason: c.Reason}); err != nil {
@@ -305,9 +306,6 @@ func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.Divergen
 // awaitPurged waits until the host has confirmed that the copy is destroyed.
 func (c *divergentPurge) awaitPurged(ctx context.Context, a *app, purged *tarnv1.DivergentCopy) error {
 	a.SetPending("the copy is destroyed all the same", "`tarn replica divergent list --all` shows when it is gone")
-	if h, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: purged.GetHostId()}); h.GetOffsite() {
-		fmt.Fprintf(a.stderr, "%s is off-site, and keeps the copy for its hold time, unless `tarn offsite release` is run there\n", h.GetName())
-	}
 	err := a.await(ctx, c.waitFlags, "purge", func(ctx context.Context) (progress, error) {
 		found, err := a.api.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 		if err != nil {
