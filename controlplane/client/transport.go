@@ -52,6 +52,8 @@ type targeted struct{ transport *http.Transport }
 
 // Do implements connect.HTTPClient.
 func (t targeted) Do(req *http.Request) (*http.Response, error) {
+	// All attempts of a call have one map of headers, and the transport may still read it after an attempt has timed out.
+	req = req.Clone(req.Context())
 	if address, ok := req.Context().Value(targetKey{}).(string); ok {
 		req.URL.Host, req.Host = address, address
 	}
