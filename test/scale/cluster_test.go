@@ -95,10 +95,16 @@ func (c cluster) each(n int, do func(ctx context.Context, i int) error) {
 	c.must(g.Wait())
 }
 
+// status repeats a call that fails, as one to a node that is still starting does.
 func (c cluster) status() *tarnv1.ClusterStatus {
-	s, err := c.api.Operator.GetStatus(c.b.Context(), &tarnv1.GetStatusRequest{})
-	c.must(err)
-	return s
+	for end := time.Now().Add(*patience); ; {
+		s, err := c.api.Operator.GetStatus(c.b.Context(), &tarnv1.GetStatusRequest{})
+		if err == nil || time.Now().After(end) || !pause(c.b.Context(), time.Second, nil) {
+			c.must(err)
+			return s
+		}
+		fmt.Println("  the status call failed:", err)
+	}
 }
 
 func (c cluster) await(goal string, reached func(*tarnv1.ClusterStatus) bool) {

@@ -3,8 +3,10 @@ package scale
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +19,7 @@ import (
 
 // zones is the number of availability zones, and callers that of the requests that fill a fleet at once.
 const (
-	zones   = 4
+	zones   = 3
 	callers = 16
 )
 
@@ -29,6 +31,8 @@ type fleet struct {
 	nodes []dev.Node
 	hosts []*host
 	begun *timestamppb.Timestamp
+	// writing is true while one share in twenty is written.
+	writing atomic.Bool
 
 	mu     sync.Mutex
 	owners map[string]*host // by share
@@ -146,4 +150,16 @@ func (f *fleet) watchLeases(do func()) (lapses int, reserve time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.lapses, f.reserve
+}
+
+// head returns the newest snapshot of a share. A written one gets another in each quarter of the default RPO.
+func (f *fleet) head(share string) (guid uint64, at *timestamppb.Timestamp) {
+	const interval, oneIn = 15 * time.Second, 20
+	n := crc32.ChecksumIEEE([]byte(share))
+	if !f.writing.Load() || n%oneIn != 0 {
+		return 4711, f.begun
+	}
+	offset := time.Duration(n) * time.Millisecond % interval
+	taken := time.Now().Add(offset).Truncate(interval).Add(-offset)
+	return uint64(taken.Unix()), timestamppb.New(taken)
 }

@@ -47,6 +47,7 @@ type host struct {
 	assigned assigned.Set
 	changed  map[string]bool
 	granted  map[string]uint64 // the epochs of the leases, by replica
+	heads    map[string]uint64 // as last reported, by replica
 	until    time.Time         // when the host would stop serving
 }
 
@@ -54,7 +55,7 @@ type host struct {
 func (f *fleet) newHost(ctx context.Context, n int) (*host, error) {
 	h := &host{
 		fleet: f, id: uuid.NewString(), session: uuid.NewString(), news: make(chan struct{}, 1), wants: make(chan struct{}, 1),
-		changed: map[string]bool{}, granted: map[string]uint64{},
+		changed: map[string]bool{}, granted: map[string]uint64{}, heads: map[string]uint64{},
 	}
 	certPEM, keyPEM, err := f.ca.IssueKey(identity.Subject{Role: identity.RoleAgent, ID: h.id})
 	if err != nil {
@@ -216,7 +217,7 @@ func (h *host) compose(sequence uint64, full, confirms bool) *tarnv1.ReportReque
 		req.Pools = []*tarnv1.PoolReport{{Name: "tank", TotalCapacityGib: 10_000, FreeCapacityGib: 10_000 - float64(h.assigned.Len()), Health: "ONLINE"}}
 	}
 	for _, a := range h.assigned.All() {
-		if full || h.changed[a.GetReplicaId()] {
+		if head, _ := h.fleet.head(a.GetShareId()); full || h.changed[a.GetReplicaId()] || head != h.heads[a.GetReplicaId()] {
 			req.Replicas = append(req.Replicas, h.obeyed(a))
 		}
 	}
@@ -224,12 +225,13 @@ func (h *host) compose(sequence uint64, full, confirms bool) *tarnv1.ReportReque
 	return req
 }
 
-// obeyed returns the report of a replica that is as its assignment asks. Its share is never written.
+// obeyed returns the report of a replica that is as its assignment asks.
 func (h *host) obeyed(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
-	const head = 4711
+	head, taken := h.fleet.head(a.GetShareId())
+	h.heads[a.GetReplicaId()] = head
 	r := &tarnv1.ReplicaReport{
 		ReplicaId: a.GetReplicaId(), ShareId: a.GetShareId(), ObservedEpoch: a.GetEpoch(), ObservedRole: a.GetRole(), Ready: true,
-		HeadGuid: head, HeadCreatedAt: h.fleet.begun, AppliedAccessRevision: a.GetExports().GetRevision(), AppliedSizeGib: a.GetSizeGib(),
+		HeadGuid: head, HeadCreatedAt: taken, AppliedAccessRevision: a.GetExports().GetRevision(), AppliedSizeGib: a.GetSizeGib(),
 		ResyncGeneration: a.GetResyncGeneration(), UsedBytes: 1 << 20, Mountpoint: "/tank/tarn/" + a.GetReplicaId(),
 		History: &tarnv1.HistoryExtent{Bytes: 1 << 16},
 	}
@@ -241,7 +243,7 @@ func (h *host) obeyed(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 	case tarnv1.Role_ROLE_SECONDARY:
 		r.Lag = durationpb.New(time.Second)
 	case tarnv1.Role_ROLE_FENCED:
-		ack := &tarnv1.DemoteAck{OpId: a.GetOpId(), Epoch: a.GetEpoch(), HeadGuid: head, HeadCreatedAt: h.fleet.begun}
+		ack := &tarnv1.DemoteAck{OpId: a.GetOpId(), Epoch: a.GetEpoch(), HeadGuid: head, HeadCreatedAt: taken}
 		if r.DemoteAck = ack; a.GetSeal() {
 			r.DemoteAck, r.SealAck = nil, ack
 		}

@@ -1,6 +1,8 @@
 package scale
 
 import (
+	"bufio"
+	"bytes"
 	"flag"
 	"fmt"
 	"io"
@@ -22,11 +24,11 @@ var (
 	binary   = flag.String("tarn", "../../bin/tarn", "the program that the nodes run")
 	hosts    = flag.Int("hosts", 1000, "number of hosts")
 	replicas = flag.Int("replicas", 20_000, "number of replicas, two for each share")
-	deaths   = flag.Int("deaths", 100, "number of hosts that die at once, all in one zone")
+	deaths   = flag.Bool("deaths", true, "let one zone of three die at the end")
 	stretch  = flag.Int("stretch", 1, "factor for the times of leases and reports, to fit a larger cluster on few cores")
 	rest     = flag.Duration("rest", time.Minute, "how long the cluster is watched at rest")
 	patience = flag.Duration("patience", 20*time.Minute, "time limit of each step")
-	profiles = flag.String("profiles", "", "directory for processor profiles of the nodes in each step")
+	profiles = flag.String("profiles", "", "directory for processor and heap profiles of the nodes in each step")
 )
 
 // BenchmarkFleet fills a cluster, and measures it at rest, in a change of leader, and while hosts die.
@@ -34,10 +36,16 @@ func BenchmarkFleet(b *testing.B) {
 	f := newFleet(b)
 	f.step("hosts", func() { f.addHosts(*hosts) })
 	f.step("fill", func() { f.addShares(*replicas / 2) })
-	f.step("rest", f.atRest)
+	f.step("rest", func() { f.load("") })
 	f.step("ask", f.ask)
+	f.step("scrape", f.scrape)
+	f.writing.Store(true)
+	f.step("writes", func() { f.load("written-") })
+	f.writing.Store(false)
 	f.step("election", f.replaceLeader)
-	f.step("deaths", f.loseHosts)
+	if *deaths {
+		f.step("deaths", f.loseZone)
+	}
 	b.ReportMetric(0, "ns/op")
 }
 
@@ -51,23 +59,26 @@ func (f *fleet) step(name string, do func()) {
 	f.b.ReportMetric(float64(lapses), name+"-late-leases")
 }
 
-// profile saves the next half minute of the nodes that run, if -profiles asks for that.
+// profile saves the heap and the next half minute of the nodes that run, if -profiles asks for that.
 func (c cluster) profile(step string, nodes []dev.Node) {
 	if *profiles == "" {
 		return
 	}
 	for _, n := range nodes {
-		go func() {
-			if resp, err := http.Get("http://" + n.Admin() + "/debug/pprof/profile"); err == nil {
-				defer resp.Body.Close()
-				data, _ := io.ReadAll(resp.Body) // a node that is killed leaves none
-				_ = os.WriteFile(filepath.Join(*profiles, step+"-"+n.Name+".pprof"), data, 0o600)
-			}
-		}()
+		for _, kind := range []string{"profile", "heap"} {
+			go func() {
+				if resp, err := http.Get("http://" + n.Admin() + "/debug/pprof/" + kind); err == nil {
+					defer resp.Body.Close()
+					data, _ := io.ReadAll(resp.Body) // a node that is killed leaves none
+					_ = os.WriteFile(filepath.Join(*profiles, step+"-"+n.Name+"."+kind), data, 0o600)
+				}
+			}()
+		}
 	}
 }
 
-func (f *fleet) atRest() {
+// load reports the cost of a time without requests.
+func (f *fleet) load(prefix string) {
 	leader, follower := f.leader()
 	index, begun := f.status().GetAppliedIndex(), time.Now()
 	led, _ := f.usage(leader)
@@ -76,10 +87,10 @@ func (f *fleet) atRest() {
 	leads, memory := f.usage(leader)
 	follows, _ := f.usage(follower)
 	took := time.Since(begun)
-	f.report(float64(f.status().GetAppliedIndex()-index)/took.Minutes(), "entries/min")
-	f.report((leads-led).Seconds()/took.Seconds(), "leader-cores")
-	f.report((follows-followed).Seconds()/took.Seconds(), "follower-cores")
-	f.report(memory, "leader-MiB")
+	f.report(float64(f.status().GetAppliedIndex()-index)/took.Minutes(), prefix+"entries/min")
+	f.report((leads-led).Seconds()/took.Seconds(), prefix+"leader-cores")
+	f.report((follows-followed).Seconds()/took.Seconds(), prefix+"follower-cores")
+	f.report(memory, prefix+"leader-MiB")
 }
 
 // ask times the status, and the first load of the overview page from the leader.
@@ -107,6 +118,29 @@ func (f *fleet) ask() {
 	f.report(time.Since(begun).Seconds(), "overview-s")
 }
 
+// scrape times the leader's metrics, which it requests as Prometheus does: compressed, and in the format OpenMetrics.
+func (f *fleet) scrape() {
+	leader, _ := f.leader()
+	req, err := http.NewRequestWithContext(f.b.Context(), http.MethodGet, "http://"+leader.Admin()+"/metrics", nil)
+	f.must(err)
+	req.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5")
+	begun := time.Now()
+	resp, err := http.DefaultClient.Do(req)
+	f.must(err)
+	defer resp.Body.Close()
+	series, lines := 0, bufio.NewScanner(resp.Body)
+	for lines.Scan() {
+		if !bytes.HasPrefix(lines.Bytes(), []byte("#")) {
+			series++
+		}
+	}
+	if resp.StatusCode != http.StatusOK || lines.Err() != nil {
+		f.b.Errorf("the scrape failed: %s, %v", resp.Status, lines.Err())
+	}
+	f.report(time.Since(begun).Seconds(), "scrape-s")
+	f.report(float64(series), "series")
+}
+
 // replaceLeader kills the leader, and starts it again when the hosts have had the time to find the next.
 func (f *fleet) replaceLeader() {
 	leader, _ := f.leader()
@@ -118,10 +152,10 @@ func (f *fleet) replaceLeader() {
 	})
 }
 
-// loseHosts stops hosts of one zone, and waits until other hosts have the leases of all their shares.
-func (f *fleet) loseHosts() {
+// loseZone stops the hosts of one zone, and waits until other hosts have the leases of all their shares.
+func (f *fleet) loseZone() {
 	dead := map[*host]bool{}
-	for i := 0; i < len(f.hosts) && len(dead) < *deaths; i += zones {
+	for i := 0; i < len(f.hosts); i += zones {
 		dead[f.hosts[i]] = true
 		f.hosts[i].stop()
 	}
