@@ -1,0 +1,147 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/grafana/grafana-foundation-sdk/go/cog"
+	"github.com/grafana/grafana-foundation-sdk/go/common"
+	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
+	"github.com/grafana/grafana-foundation-sdk/go/prometheus"
+	"github.com/grafana/grafana-foundation-sdk/go/stat"
+	"github.com/grafana/grafana-foundation-sdk/go/table"
+	"github.com/grafana/grafana-foundation-sdk/go/timeseries"
+)
+
+type panel interface {
+	builder(id uint32) cog.Builder[dashboard.Panel]
+}
+
+func query(n int, expr string) *prometheus.DataqueryBuilder {
+	return prometheus.NewDataqueryBuilder().Datasource(source()).RefId(string(rune('A' + n))).Expr(expr)
+}
+
+// maxLines is the most lines in one graph.
+const maxLines = 20
+
+// graph draws time series. link is the label that leads to another dashboard.
+type graph struct {
+	title, help, unit, link string
+	width                   uint32
+	// lowest means that low values are the bad ones.
+	lowest bool
+	lines  []lines
+}
+
+// lines is a query. One whose legend names no label has a single series.
+type lines struct{ expr, legend string }
+
+func (g graph) builder(id uint32) cog.Builder[dashboard.Panel] {
+	b := timeseries.NewPanelBuilder().Id(id).Title(g.title).Description(g.help).Datasource(source()).Unit(g.unit).Span(cmp.Or(g.width, 8)).Height(8).
+		Legend(common.NewVizLegendOptionsBuilder().ShowLegend(true).DisplayMode(common.LegendDisplayModeList).Placement(common.LegendPlacementBottom)).
+		Tooltip(common.NewVizTooltipOptionsBuilder().Mode(common.TooltipDisplayModeMulti).Sort(common.SortOrderDescending)).
+		DataLinks(dataLinks("__field.labels", g.link))
+	for i, l := range g.lines {
+		if strings.Contains(l.legend, "{{") {
+			l.expr = g.worst(l.expr)
+		}
+		b.WithTarget(query(i, l.expr).LegendFormat(l.legend).Range())
+	}
+	return b
+}
+
+// worst keeps the series with the worst values of the whole time range. A plain topk chooses anew at each step, and so
+// draws any number of lines.
+func (g graph) worst(expr string) string {
+	choose, over := "topk", "max_over_time"
+	if g.lowest {
+		choose, over = "bottomk", "min_over_time"
+	}
+	return fmt.Sprintf("(%s) and %s(%d, %s((%[1]s)[$__range:$__interval] @ end()))", expr, choose, maxLines/len(g.lines), over)
+}
+
+// colours are those of a negative or missing value, of 0, and of 1 or more.
+type colours [3]string
+
+var (
+	zeroIsGood = colours{"orange", "green", "red"}
+	zeroIsBad  = colours{"orange", "red", "green"}
+	neutral    = colours{"orange", "text", "text"}
+)
+
+// figure shows one present value, or its legend if it has one.
+type figure struct {
+	title, help, unit, link, expr, legend string
+	width                                 uint32
+	colours                               colours
+	// words stand for values.
+	words map[string]string
+}
+
+func (f figure) builder(id uint32) cog.Builder[dashboard.Panel] {
+	c, words := cmp.Or(f.colours, neutral), map[string]dashboard.ValueMappingResult{}
+	for value, word := range f.words {
+		words[value] = dashboard.ValueMappingResult{Text: &word}
+	}
+	steps := []dashboard.Threshold{{Color: c[0]}, {Color: c[1], Value: new(0.0)}, {Color: c[2], Value: new(1.0)}}
+	b := stat.NewPanelBuilder().Id(id).Title(f.title).Description(f.help).Datasource(source()).Unit(f.unit).Span(cmp.Or(f.width, 4)).Height(4).NoValue("unknown").
+		Thresholds(dashboard.NewThresholdsConfigBuilder().Mode(dashboard.ThresholdsModeAbsolute).Steps(steps)).
+		Mappings([]dashboard.ValueMapping{{ValueMap: &dashboard.ValueMap{Type: dashboard.MappingTypeValueToText, Options: words}}}).
+		ReduceOptions(common.NewReduceDataOptionsBuilder().Calcs([]string{"lastNotNull"})).GraphMode(common.BigValueGraphModeNone).Orientation(common.VizOrientationAuto).
+		DataLinks(dataLinks("__field.labels", f.link)).WithTarget(query(0, f.expr).LegendFormat(f.legend).Instant())
+	if f.legend != "" {
+		b.TextMode(common.BigValueTextModeName)
+	}
+	return b
+}
+
+// list is a table with a row for each series. Labels that are no columns are hidden, and still serve the links.
+type list struct {
+	title, help, unit, expr string
+	width                   uint32
+	columns                 []column
+	links                   []string
+}
+
+// column shows a label, or with "Value" the value.
+type column struct{ label, heading string }
+
+func (l list) builder(id uint32) cog.Builder[dashboard.Panel] {
+	b := table.NewPanelBuilder().Id(id).Title(l.title).Description(l.help).Datasource(source()).Span(l.width).Height(8).
+		DataLinks(dataLinks("__data.fields", l.links...)).WithTarget(query(0, l.expr).Format(prometheus.PromQueryFormatTable).Instant()).
+		OverrideByName("Value", []dashboard.DynamicConfigValue{{Id: "unit", Value: cmp.Or(l.unit, "none")}})
+	order := map[string]int{}
+	for i, c := range l.columns {
+		order[c.label] = i
+		b.OverrideByName(c.label, []dashboard.DynamicConfigValue{{Id: "displayName", Value: c.heading}})
+	}
+	for _, label := range []string{"Time", "Value", "share", "replica"} {
+		if _, shown := order[label]; !shown { // newer versions of Grafana have the second name
+			b.OverrideByName(label, []dashboard.DynamicConfigValue{{Id: "custom.hidden", Value: true}, {Id: "custom.hideFrom.viz", Value: true}})
+		}
+	}
+	return b.WithTransformation(dashboard.DataTransformerConfig{Id: "organize", Options: map[string]any{"indexByName": order}})
+}
+
+// behind is the table of the copies that are behind, among those that the matchers select.
+func behind(matchers string, links ...string) list {
+	return list{
+		title: "Copies that are behind", help: "The 100 largest lags. tarn replica show gives the same reason.", unit: "s", width: 24, links: links,
+		expr:    `topk(100, max by (share, replica, share_name, project, host, zone, reason) (tarn_replica_behind_seconds{` + matchers + `}))`,
+		columns: []column{{"share_name", "Share"}, {"host", "Copy's host"}, {"zone", "Zone"}, {"Value", "Lag"}, {"reason", "Reason"}, {"project", "Project"}},
+	}
+}
+
+// ofReplicas, ofShares and ofProcesses give names to series that have the label replica, share or instance.
+func ofReplicas(expr string) lines {
+	return lines{"(" + expr + ") * on (replica) group_left (ref, host, share) topk by (replica) (1, replica:tarn_names:info)", "{{ref}} on {{host}}"}
+}
+
+func ofShares(expr string) lines {
+	return lines{"(" + expr + ") * on (share) group_left (share_name) topk by (share) (1, share:tarn_names:info)", "{{share_name}}"}
+}
+
+func ofProcesses(expr, legend string) lines {
+	return lines{"(" + expr + ") * on (instance) group_left (host) topk by (instance) (1, instance:tarn_names:info)", strings.TrimSpace("{{host}} " + legend)}
+}
