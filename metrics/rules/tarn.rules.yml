@@ -7,198 +7,205 @@
 # Summaries use the names of shares and replicas while a leader exports them. Commands always
 # use ids, because names are chosen by members and are only meaningful within one project.
 groups:
-  # Rules of a group are evaluated in order: the alerts see the ratio of their own round.
-  - name: tarn-replication
+  # Rules of a group are evaluated in order: the alerts see the records of their own round.
+  - name: tarn
     interval: 15s
     rules:
+      # The labels that alerts add. Each keeps its last value while its source is silent, since an alert
+      # with other labels would begin anew. An alert whose names are unknown fires without them.
+      - record: share:tarn_names:info
+        expr: >-
+          topk by (share) (1, max by (share, share_name, project, host, zone, primary_host) (
+          label_join(label_join(tarn_share_info, "share_name", "", "name"), "host", "", "primary_host")))
+          or on () topk by (share) (1, share:tarn_names:info unless on () tarn_host_up)
+      - record: replica:tarn_names:info
+        expr: >-
+          topk by (replica) (1, max by (share, replica, ref, host, zone) (tarn_replica_info))
+          * on (share) group_left (share_name, project, primary_host) topk by (share) (1, share:tarn_names:info)
+          or on () topk by (replica) (1, replica:tarn_names:info unless on () tarn_host_up)
+      - record: host:tarn_names:info
+        expr: topk by (host) (1, group by (host, zone) (tarn_host_up)) or on () topk by (host) (1, host:tarn_names:info)
+      - record: instance:tarn_names:info
+        expr: >-
+          topk by (instance) (1, max by (instance, host) (tarn_process_info) * on (host) group_left (zone) topk by (host) (1, host:tarn_names:info)
+          or on (instance) max by (instance, host) (tarn_process_info)
+          or on (instance) (instance:tarn_names:info and on (instance) up))
       - record: replica:tarn_lag_to_rpo:ratio
         expr: max by (share, replica) (tarn_replica_lag_seconds) / max by (share, replica) (tarn_replica_rpo_target_seconds)
       - alert: TarnReplicaLagging
-        expr: replica:tarn_lag_to_rpo:ratio > 1
+        expr: >-
+          (replica:tarn_lag_to_rpo:ratio > 1)
+          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (replica:tarn_lag_to_rpo:ratio > 1)
         for: 1m
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnReplicaLagging
           summary: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Replica {{ $replica }} is behind its RPO
+            Replica {{ or $labels.ref $labels.replica }} is behind its RPO
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Replica {{ $replica }} of share {{ $share }} lags {{ $value | printf "%.1f" }} times its RPO. `tarn replica show {{ $labels.replica }}` says what it waits for.
+            Replica {{ or $labels.ref $labels.replica }} of share {{ or $labels.share_name $labels.share }} lags {{ $value | printf "%.1f" }} times its RPO. `tarn replica show {{ $labels.replica }}` says what it waits for.
       - alert: TarnRPOMissed
         # The writes that a replica of a writable share lacks are on both other replicas.
-        expr: replica:tarn_lag_to_rpo:ratio > 3 unless on (share) tarn_share_info{policy="writable"}
+        expr: >-
+          (replica:tarn_lag_to_rpo:ratio > 3 unless on (share) tarn_share_info{policy="writable"})
+          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (replica:tarn_lag_to_rpo:ratio > 3 unless on (share) tarn_share_info{policy="writable"})
         for: 2m
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnRPOMissed
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            RPO of share {{ $share }} is missed by far
+            RPO of share {{ or $labels.share_name $labels.share }} is missed by far
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Losing the primary of share {{ $share }} now would lose {{ $value | printf "%.1f" }} times what its type promises. `tarn replica show {{ $labels.replica }}` says what its copy waits for.
+            Losing the primary of share {{ or $labels.share_name $labels.share }} now would lose {{ $value | printf "%.1f" }} times what its type promises. `tarn replica show {{ $labels.replica }}` says what its copy waits for.
       - alert: TarnReplicaError
-        expr: max by (share, replica) (tarn_replica_state{state="error"}) == 1
+        expr: >-
+          (max by (share, replica) (tarn_replica_state{state="error"}) == 1)
+          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (max by (share, replica) (tarn_replica_state{state="error"}) == 1)
         for: 5m
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnReplicaError
           summary: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Replica {{ $replica }} is in error
+            Replica {{ or $labels.ref $labels.replica }} is in error
           description: >-
             The agent does not get on by itself. `tarn replica show {{ $labels.replica }}` has the reason.
       - alert: TarnTransferStalled
-        expr: time() - tarn_transfer_last_progress_timestamp_seconds > 600 and on (share, replica, instance) tarn_transfer_active == 1
+        expr: >-
+          (time() - tarn_transfer_last_progress_timestamp_seconds > 600 and on (share, replica, instance) tarn_transfer_active == 1)
+          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (time() - tarn_transfer_last_progress_timestamp_seconds > 600 and on (share, replica, instance) tarn_transfer_active == 1)
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnTransferStalled
           summary: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Stream of replica {{ $replica }} moves no bytes
+            Stream of replica {{ or $labels.ref $labels.replica }} moves no bytes
           description: >-
             No byte for {{ $value | humanizeDuration }}. `tarn replica show {{ $labels.replica }}` says from where it comes.
       - alert: TarnReplicationFailing
-        expr: tarn_replica_consecutive_failures >= 3
+        expr: >-
+          (tarn_replica_consecutive_failures >= 3)
+          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (tarn_replica_consecutive_failures >= 3)
         for: 1m
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnReplicationFailing
           summary: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Replication of {{ $replica }} fails again and again
+            Replication of {{ or $labels.ref $labels.replica }} fails again and again
           description: >-
             {{ $value }} steps failed in a row. `tarn replica show {{ $labels.replica }}` has the reason.
       - alert: TarnPrimaryRolledBack
-        expr: max by (share, replica) (tarn_replica_source_rolled_back) == 1
+        expr: >-
+          (max by (share, replica) (tarn_replica_source_rolled_back) == 1)
+          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (max by (share, replica) (tarn_replica_source_rolled_back) == 1)
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnPrimaryRolledBack
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            The primary of share {{ $share }} is older than its copy {{ $replica }}
+            The primary of share {{ or $labels.share_name $labels.share }} is older than its copy {{ or $labels.ref $labels.replica }}
           description: Somebody has rolled it back, or destroyed its snapshots. As soon as the share is written again, what only the copy has is put aside.
       - alert: TarnDivergence
         # A process that started within the hour may have counted an event before its first scrape.
         expr: >-
-          sum by (share) (increase(tarn_divergence_total[1h]) > 0
-          or tarn_divergence_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600) > 0
+          (sum by (share) (increase(tarn_divergence_total[1h]) > 0
+          or tarn_divergence_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600) > 0)
+          * on (share) group_left (share_name, project) topk by (share) (1, share:tarn_names:info)
+          or on (share) (sum by (share) (increase(tarn_divergence_total[1h]) > 0
+          or tarn_divergence_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600) > 0)
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnDivergence
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Share {{ $share }} has a divergent copy
+            Share {{ or $labels.share_name $labels.share }} has a divergent copy
           description: >-
             A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list {{ $labels.share }}` shows it.
       - alert: TarnDivergentCopyWaits
-        expr: sum by (share) (tarn_divergent_copies) > 0
+        expr: >-
+          (sum by (share) (tarn_divergent_copies) > 0)
+          * on (share) group_left (share_name, project) topk by (share) (1, share:tarn_names:info)
+          or on (share) (sum by (share) (tarn_divergent_copies) > 0)
         for: 1d
         labels: {severity: info}
         annotations:
           runbook: tarn runbook TarnDivergentCopyWaits
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Share {{ $share }} has had divergent copies for a day
+            Share {{ or $labels.share_name $labels.share }} has had divergent copies for a day
           description: >-
             {{ $value }} copies take space and keep the snapshots that they parted from. `tarn replica divergent list {{ $labels.share }}` shows them; look at their data, then purge them.
 
-  - name: tarn-retention
-    interval: 1m
-    rules:
-      - alert: TarnRetentionNotRunning
-        expr: time() - tarn_retention_last_run_timestamp_seconds > 900
-        labels: {severity: warning}
-        annotations:
-          runbook: tarn runbook TarnRetentionNotRunning
-          summary: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Retention of replica {{ $replica }} does not run
-          description: >-
-            It last looked {{ $value | humanizeDuration }} ago, so that snapshots pile up. `tarn replica show {{ $labels.replica }}` and the agent's log say what fails.
-      - alert: TarnSnapshotsTooOld
-        expr: time() - tarn_retention_oldest_timestamp_seconds > 1.1 * tarn_retention_keep_seconds + 7200
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          runbook: tarn runbook TarnSnapshotsTooOld
-          summary: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Replica {{ $replica }} has snapshots older than its policy
-          description: >-
-            The oldest one is {{ $value | humanizeDuration }} old. `tarn share retention {{ $labels.share }} --dry-run` says why it stays.
-      - alert: TarnSnapshotsOverdue
-        expr: tarn_retention_overdue_snapshots > 0
-        for: 6h
-        labels: {severity: info}
-        annotations:
-          runbook: tarn runbook TarnSnapshotsOverdue
-          summary: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Retention cannot remove {{ $value }} snapshots of replica {{ $replica }}
-          description: >-
-            They are held, cloned or in use. `tarn share retention {{ $labels.share }} --dry-run` names who does it.
-
-  - name: tarn-ownership
-    interval: 15s
-    rules:
+      # Ownership
       - alert: TarnTwoPrimaries
         # Use only the newest leader's sample: the last sample of a lost leader may predate a failover.
         expr: >-
-          sum by (share) (max by (share, host) (tarn_share_primary and on (job, instance)
-          tarn_raft_term == scalar(max(tarn_raft_term and on (job, instance) tarn_raft_is_leader == 1)))) > 1
+          (sum by (share) (max by (share, host) (tarn_share_primary and on (job, instance)
+          tarn_raft_term == scalar(max(tarn_raft_term and on (job, instance) tarn_raft_is_leader == 1)))) > 1)
+          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          or on (share) (sum by (share) (max by (share, host) (tarn_share_primary and on (job, instance)
+          tarn_raft_term == scalar(max(tarn_raft_term and on (job, instance) tarn_raft_is_leader == 1)))) > 1)
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnTwoPrimaries
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Share {{ $share }} is writable on {{ $value }} hosts
+            Share {{ or $labels.share_name $labels.share }} is writable on {{ $value }} hosts
           description: >-
             The first law is broken. Stop clients of all but the owner, whom `tarn share show {{ $labels.share }}` names, and report a bug.
       - alert: TarnShareNotServed
-        expr: max by (share) (tarn_share_served) == 0
+        expr: >-
+          (max by (share) (tarn_share_served) == 0)
+          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          or on (share) (max by (share) (tarn_share_served) == 0)
         for: 30s
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnShareNotServed
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Clients do not reach share {{ $share }}
+            Clients do not reach share {{ or $labels.share_name $labels.share }}
           description: >-
             `tarn status` says why, and what to do; `tarn share show {{ $labels.share }}` has the details.
       - alert: TarnNoPrimary
-        expr: sum by (share) (max by (share, host) (tarn_share_primary)) == 0 unless on (share) max by (share) (tarn_share_served)
+        expr: >-
+          (sum by (share) (max by (share, host) (tarn_share_primary)) == 0 unless on (share) max by (share) (tarn_share_served))
+          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          or on (share) (sum by (share) (max by (share, host) (tarn_share_primary)) == 0 unless on (share) max by (share) (tarn_share_served))
         for: 2m
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnNoPrimary
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Nobody accepts writes for share {{ $share }}
+            Nobody accepts writes for share {{ or $labels.share_name $labels.share }}
           description: >-
             The owner's host is down or suspended, or a promotion is stuck. `tarn share show {{ $labels.share }}` says what it waits for.
       - alert: TarnEpochFell
-        expr: max by (share) (tarn_share_epoch) < max by (share) (tarn_share_epoch offset 5m)
+        expr: >-
+          (max by (share) (tarn_share_epoch) < max by (share) (tarn_share_epoch offset 5m))
+          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          or on (share) (max by (share) (tarn_share_epoch) < max by (share) (tarn_share_epoch offset 5m))
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnEpochFell
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Fencing epoch of share {{ $share }} fell
+            Fencing epoch of share {{ or $labels.share_name $labels.share }} fell
           description: State was restored from an old backup. Fence every host of the share before going on.
       - alert: TarnDeadmanDown
-        expr: tarn_deadman_up == 0 and on (instance) tarn_lease_shares > 0
+        expr: >-
+          (tarn_deadman_up == 0 and on (instance) tarn_lease_shares > 0)
+          * on (instance) group_left (host, zone) topk by (instance) (1, instance:tarn_names:info)
+          or on (instance) (tarn_deadman_up == 0 and on (instance) tarn_lease_shares > 0)
         for: 30s
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnDeadmanDown
-          summary: Nothing enforces the lease on {{ $labels.instance }}
+          summary: Nothing enforces the lease on {{ or $labels.host $labels.instance }}
           description: The helper that unmounts at the end of the lease is gone while shares are served.
       - alert: TarnFenceDegraded
-        expr: max by (host) (tarn_host_fence_degraded) == 1
+        expr: >-
+          (max by (host) (tarn_host_fence_degraded) == 1)
+          * on (host) group_left (zone) topk by (host) (1, host:tarn_names:info)
+          or on (host) (max by (host) (tarn_host_fence_degraded) == 1)
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -206,7 +213,10 @@ groups:
           summary: The end of leases is enforced less well than configured on {{ $labels.host }}
           description: "`tarn host show {{ $labels.host }}` says what is wrong: a watchdog, packet filter or helper is out of order. With class none a lost host is not failed over from."
       - alert: TarnTwoLivesOfAHost
-        expr: max by (host) (tarn_host_other_life) == 1
+        expr: >-
+          (max by (host) (tarn_host_other_life) == 1)
+          * on (host) group_left (zone) topk by (host) (1, host:tarn_names:info)
+          or on (host) (max by (host) (tarn_host_other_life) == 1)
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnTwoLivesOfAHost
@@ -222,25 +232,29 @@ groups:
           summary: A lost storage host could not be switched off
           description: A failover waits for it. `tarn share show` and the leader's log say what the command answered; make sure by hand that the host is off and promote with --attest-host-is-down.
       - alert: TarnAutoFailoverBlocked
-        expr: max by (share) (tarn_auto_failovers_blocked) == 1
+        expr: >-
+          (max by (share) (tarn_auto_failovers_blocked) == 1)
+          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          or on (share) (max by (share) (tarn_auto_failovers_blocked) == 1)
         for: 1m
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnAutoFailoverBlocked
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Share {{ $share }} cannot fail over by itself
+            Share {{ or $labels.share_name $labels.share }} cannot fail over by itself
           description: >-
             Its host is gone and its type asks for automatic failover. `tarn share show {{ $labels.share }}` and `tarn message list` say what is in the way; an operator can promote by hand.
       - alert: TarnUnknownReplicas
-        expr: max by (share) (tarn_share_unknown_replicas) > 0
+        expr: >-
+          (max by (share) (tarn_share_unknown_replicas) > 0)
+          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          or on (share) (max by (share) (tarn_share_unknown_replicas) > 0)
         for: 1m
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnUnknownReplicas
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Nobody may write share {{ $share }} until somebody decides about a replica
+            Nobody may write share {{ or $labels.share_name $labels.share }} until somebody decides about a replica
           description: The restored state does not know {{ $value }} replicas with newer data. `tarn replica unknown list` shows them; adopt or dismiss each.
       - alert: TarnAutomaticFailover
         expr: >-
@@ -253,19 +267,19 @@ groups:
           description: "`tarn message list` names them. What the lost host alone had is set aside when it returns."
 
       - alert: TarnWritesLost
-        expr: max by (share) (tarn_share_losses) > 0
+        expr: >-
+          (max by (share) (tarn_share_losses) > 0)
+          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          or on (share) (max by (share) (tarn_share_losses) > 0)
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnWritesLost
           summary: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            A forced promotion lost writes of share {{ $share }}
+            A forced promotion lost writes of share {{ or $labels.share_name $labels.share }}
           description: >-
             `tarn share show {{ $labels.share }}` says which, and where they still are; `tarn share acknowledge-loss {{ $labels.share }}` that somebody has seen it.
 
-  - name: tarn-cluster
-    interval: 15s
-    rules:
+      # Cluster
       - alert: TarnNoLeader
         # Long enough for the nodes to start and for each to be scraped once.
         expr: (max(tarn_raft_leader_known) or vector(0)) == 0
@@ -285,10 +299,20 @@ groups:
           runbook: tarn runbook TarnProblem
           summary: "{{ $value }} problems of the kind {{ $labels.kind }}"
           description: "`tarn check` lists them, each with its next command. `tarn runbook {{ $labels.kind }}` says more."
+      - alert: TarnZoneDown
+        # It comes before TarnHostDown, which it inhibits. A zone of one host has only that alert.
+        expr: max by (zone) (tarn_host_up) == 0 and count by (zone) (host:tarn_names:info) > 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          runbook: tarn runbook TarnZoneDown
+          summary: Zone {{ $labels.zone }} is down
+          description: None of its hosts reports. `tarn status` counts the shares that are not served, and names the next command.
       - alert: TarnHostDown
         expr: max by (host, zone) (tarn_host_up) == 0
         for: 1m
-        labels: {severity: critical}
+        # With primary_host it can inhibit the alerts of the copies that follow this host.
+        labels: {severity: critical, primary_host: "{{ $labels.host }}"}
         annotations:
           runbook: tarn runbook TarnHostDown
           summary: Storage host {{ $labels.host }} in zone {{ $labels.zone }} is down
@@ -302,34 +326,47 @@ groups:
           summary: "{{ $value }} agents cannot register"
           description: The control plane refuses them. `tarn host list` shows them, `tarn status` says why.
       - alert: TarnProcessDown
-        expr: up{job=~"tarn.*"} == 0
+        expr: >-
+          (up{job=~"tarn.*"} == 0)
+          * on (instance) group_left (host, zone) topk by (instance) (1, instance:tarn_names:info)
+          or on (instance) (up{job=~"tarn.*"} == 0)
         for: 1m
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnProcessDown
-          summary: "{{ $labels.job }} on {{ $labels.instance }} cannot be scraped"
+          summary: "{{ $labels.job }} on {{ or $labels.host $labels.instance }} cannot be scraped"
           description: The process is gone or its admin listener is unreachable.
       - alert: TarnCertificateEnds
         # A certificate is renewed after two thirds of its lifetime, possibly years before it expires. An authority is renewed by hand.
         expr: >-
-          tarn_certificate_expiry_timestamp_seconds - time() < (tarn_certificate_expiry_timestamp_seconds - tarn_certificate_renewal_timestamp_seconds) / 2
+          (tarn_certificate_expiry_timestamp_seconds - time() < (tarn_certificate_expiry_timestamp_seconds - tarn_certificate_renewal_timestamp_seconds) / 2
           and tarn_certificate_expiry_timestamp_seconds - time() < 30 * 86400
-          or tarn_certificate_authority_expiry_timestamp_seconds - time() < 60 * 86400
+          or tarn_certificate_authority_expiry_timestamp_seconds - time() < 60 * 86400)
+          * on (instance) group_left (host, zone) topk by (instance) (1, instance:tarn_names:info)
+          or on (instance) (tarn_certificate_expiry_timestamp_seconds - time() < (tarn_certificate_expiry_timestamp_seconds - tarn_certificate_renewal_timestamp_seconds) / 2
+          and tarn_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+          or tarn_certificate_authority_expiry_timestamp_seconds - time() < 60 * 86400)
         for: 5m
         labels: {severity: critical}
         annotations:
           runbook: tarn runbook TarnCertificateEnds
-          summary: A certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          summary: A certificate of {{ or $labels.host $labels.instance }} ends in {{ $value | humanizeDuration }}
           description: It was to be renewed before. From then on nobody talks to the process; its log says why the renewal fails.
       - alert: TarnSnapshotInstallsRepeat
-        expr: increase(tarn_raft_install_snapshot_duration_seconds_count[1h]) > 2
+        expr: >-
+          (increase(tarn_raft_install_snapshot_duration_seconds_count[1h]) > 2)
+          * on (instance) group_left (host, zone) topk by (instance) (1, instance:tarn_names:info)
+          or on (instance) (increase(tarn_raft_install_snapshot_duration_seconds_count[1h]) > 2)
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnSnapshotInstallsRepeat
-          summary: Control-plane node {{ $labels.instance }} is sent snapshots again and again
+          summary: Control-plane node {{ or $labels.host $labels.instance }} is sent snapshots again and again
           description: It does not catch up with the log. Either the leader forgets entries faster than this node takes snapshots, or its log conflicts with the leader's.
       - alert: TarnRaftLogShort
-        expr: tarn_raft_oldest_log_age_seconds < 600 and tarn_raft_last_index > 70000 and tarn_raft_is_leader == 1
+        expr: >-
+          (tarn_raft_oldest_log_age_seconds < 600 and tarn_raft_last_index > 70000 and tarn_raft_is_leader == 1)
+          * on (instance) group_left (host, zone) topk by (instance) (1, instance:tarn_names:info)
+          or on (instance) (tarn_raft_oldest_log_age_seconds < 600 and tarn_raft_last_index > 70000 and tarn_raft_is_leader == 1)
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -337,12 +374,15 @@ groups:
           summary: The leader's log reaches back {{ $value | humanizeDuration }} only
           description: A control-plane node that is away for longer, as for an upgrade, does not catch up from the log and takes a snapshot of the whole state.
       - alert: TarnRaftLogFileSparse
-        expr: tarn_raft_log_free_pages > 262144
+        expr: >-
+          (tarn_raft_log_free_pages > 262144)
+          * on (instance) group_left (host, zone) topk by (instance) (1, instance:tarn_names:info)
+          or on (instance) (tarn_raft_log_free_pages > 262144)
         for: 1h
         labels: {severity: warning}
         annotations:
           runbook: tarn runbook TarnRaftLogFileSparse
-          summary: "The log's file of control-plane node {{ $labels.instance }} has {{ $value | humanize }} free pages"
+          summary: "The log's file of control-plane node {{ or $labels.host $labels.instance }} has {{ $value | humanize }} free pages"
           description: A page has 4 KiB on most machines. The file never shrinks, and a node reads all of it when it starts.
       - alert: TarnGossipRefused
         expr: sum by (reason) (rate(tarn_gossip_refused_total[5m])) > 0
@@ -362,8 +402,11 @@ groups:
           description: The old key is still understood. `tarn operator gossip show` says which member has not confirmed.
       - alert: TarnPoolNearlyFull
         expr: >-
-          min by (host, pool) (tarn_pool_free_bytes) < max by (host, pool) (tarn_pool_reserved_bytes)
-          or min by (host, pool) (tarn_pool_free_bytes) / max by (host, pool) (tarn_pool_size_bytes) < 0.1
+          (min by (host, pool) (tarn_pool_free_bytes) < max by (host, pool) (tarn_pool_reserved_bytes)
+          or min by (host, pool) (tarn_pool_free_bytes) / max by (host, pool) (tarn_pool_size_bytes) < 0.1)
+          * on (host) group_left (zone) topk by (host) (1, host:tarn_names:info)
+          or on (host) (min by (host, pool) (tarn_pool_free_bytes) < max by (host, pool) (tarn_pool_reserved_bytes)
+          or min by (host, pool) (tarn_pool_free_bytes) / max by (host, pool) (tarn_pool_size_bytes) < 0.1)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -371,7 +414,10 @@ groups:
           summary: Pool {{ $labels.pool }} on {{ $labels.host }} is nearly full
           description: Replication stops when a pool is full. Add space, or move replicas to other hosts; `tarn pool list` shows where there is room.
       - alert: TarnPoolUnhealthy
-        expr: min by (host, pool) (tarn_pool_healthy) == 0
+        expr: >-
+          (min by (host, pool) (tarn_pool_healthy) == 0)
+          * on (host) group_left (zone) topk by (host) (1, host:tarn_names:info)
+          or on (host) (min by (host, pool) (tarn_pool_healthy) == 0)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -379,10 +425,55 @@ groups:
           summary: Pool {{ $labels.pool }} on {{ $labels.host }} is not ONLINE
           description: "`zpool status {{ $labels.pool }}` on that host says why."
       - alert: TarnOrphanDatasets
-        expr: tarn_orphan_datasets > 0
+        expr: >-
+          (tarn_orphan_datasets > 0)
+          * on (instance) group_left (host, zone) topk by (instance) (1, instance:tarn_names:info)
+          or on (instance) (tarn_orphan_datasets > 0)
         for: 1h
         labels: {severity: info}
         annotations:
           runbook: tarn runbook TarnOrphanDatasets
           summary: Pool {{ $labels.pool }} holds datasets that nobody asked for
           description: "{{ $value }} datasets carry tarn's marks but are assigned to no replica here. They are unmounted and never destroyed by tarn; `tarn host orphans list` shows them."
+
+  - name: tarn-retention
+    interval: 1m
+    rules:
+      - alert: TarnRetentionNotRunning
+        expr: >-
+          (time() - tarn_retention_last_run_timestamp_seconds > 900)
+          * on (replica) group_left (ref, share_name, project, host, zone) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (time() - tarn_retention_last_run_timestamp_seconds > 900)
+        labels: {severity: warning}
+        annotations:
+          runbook: tarn runbook TarnRetentionNotRunning
+          summary: >-
+            Retention of replica {{ or $labels.ref $labels.replica }} does not run
+          description: >-
+            It last looked {{ $value | humanizeDuration }} ago, so that snapshots pile up. `tarn replica show {{ $labels.replica }}` and the agent's log say what fails.
+      - alert: TarnSnapshotsTooOld
+        expr: >-
+          (time() - tarn_retention_oldest_timestamp_seconds > 1.1 * tarn_retention_keep_seconds + 7200)
+          * on (replica) group_left (ref, share_name, project, host, zone) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (time() - tarn_retention_oldest_timestamp_seconds > 1.1 * tarn_retention_keep_seconds + 7200)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook: tarn runbook TarnSnapshotsTooOld
+          summary: >-
+            Replica {{ or $labels.ref $labels.replica }} has snapshots older than its policy
+          description: >-
+            The oldest one is {{ $value | humanizeDuration }} old. `tarn share retention {{ $labels.share }} --dry-run` says why it stays.
+      - alert: TarnSnapshotsOverdue
+        expr: >-
+          (tarn_retention_overdue_snapshots > 0)
+          * on (replica) group_left (ref, share_name, project, host, zone) topk by (replica) (1, replica:tarn_names:info)
+          or on (replica) (tarn_retention_overdue_snapshots > 0)
+        for: 6h
+        labels: {severity: info}
+        annotations:
+          runbook: tarn runbook TarnSnapshotsOverdue
+          summary: >-
+            Retention cannot remove {{ $value }} snapshots of replica {{ or $labels.ref $labels.replica }}
+          description: >-
+            They are held, cloned or in use. `tarn share retention {{ $labels.share }} --dry-run` names who does it.

@@ -167,7 +167,7 @@ tests:
       - eval_time: 5m
         alertname: TarnHostDown
         exp_alerts:
-          - exp_labels: {severity: critical, host: h1, zone: az1}
+          - exp_labels: {severity: critical, host: h1, zone: az1, primary_host: h1}
             exp_annotations:
               runbook: tarn runbook TarnHostDown
               summary: Storage host h1 in zone az1 is down
@@ -175,7 +175,7 @@ tests:
       - eval_time: 10m
         alertname: TarnPoolNearlyFull
         exp_alerts:
-          - exp_labels: {severity: warning, host: h1, pool: p}
+          - exp_labels: {severity: warning, host: h1, pool: p, zone: az1}
             exp_annotations:
               runbook: tarn runbook TarnPoolNearlyFull
               summary: Pool p on h1 is nearly full
@@ -183,7 +183,7 @@ tests:
       - eval_time: 5m
         alertname: TarnPoolUnhealthy
         exp_alerts:
-          - exp_labels: {severity: critical, host: h2, pool: p}
+          - exp_labels: {severity: critical, host: h2, pool: p, zone: az2}
             exp_annotations:
               runbook: tarn runbook TarnPoolUnhealthy
               summary: Pool p on h2 is not ONLINE
@@ -439,7 +439,7 @@ tests:
       - eval_time: 102m
         alertname: TarnDivergence
         exp_alerts:
-          - exp_labels: {severity: warning, share: s}
+          - exp_labels: {severity: warning, share: s, share_name: web}
             exp_annotations:
               runbook: tarn runbook TarnDivergence
               summary: Share web has a divergent copy
@@ -464,7 +464,7 @@ tests:
       - eval_time: 5m
         alertname: TarnReplicationFailing
         exp_alerts:
-          - exp_labels: {severity: warning, share: s, replica: r}
+          - exp_labels: {severity: warning, share: s, replica: r, host: h2, ref: web/az2, share_name: web}
             exp_annotations:
               runbook: tarn runbook TarnReplicationFailing
               summary: Replication of web/az2 fails again and again
@@ -473,7 +473,7 @@ tests:
       - eval_time: 105m
         alertname: TarnWritesLost
         exp_alerts:
-          - exp_labels: {severity: warning, share: s}
+          - exp_labels: {severity: warning, share: s, share_name: web}
             exp_annotations:
               runbook: tarn runbook TarnWritesLost
               summary: A forced promotion lost writes of share web
@@ -527,3 +527,32 @@ tests:
               runbook: tarn runbook TarnProblem
               summary: 2 problems of the kind no_copy
               description: "`tarn check` lists them, each with its next command. `tarn runbook no_copy` says more."
+
+  - name: a dead zone is named, and alerts keep their names while no node leads
+    interval: 15s
+    input_series:
+      - {series: 'tarn_host_up{host="h1",zone="az1"}', values: '0x12 stale'}
+      - {series: 'tarn_host_up{host="h2",zone="az1"}', values: '0x12 stale'}
+      - {series: 'tarn_host_up{host="h3",zone="alone"}', values: '0x12 stale'}
+      - {series: 'tarn_host_up{host="h4",zone="half"}', values: '0x12 stale'}
+      - {series: 'tarn_host_up{host="h5",zone="half"}', values: '1x12 stale'}
+      - {series: 'tarn_share_info{share="s",name="web",project="p",primary_host="h1",zone="az1"}', values: '1x12 stale'}
+      - {series: 'tarn_replica_info{share="s",replica="r",ref="web/half",host="h5",zone="half"}', values: '1x12 stale'}
+      - {series: 'tarn_replica_consecutive_failures{share="s",replica="r"}', values: '5x60'}
+      - {series: 'tarn_process_info{instance="a",host="h1"}', values: '1 stale'}
+      - {series: 'up{job="tarn-agent",instance="a"}', values: '1 0x60'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TarnZoneDown
+        exp_alerts:
+          - exp_labels: {severity: critical, zone: az1}
+            exp_annotations:
+              runbook: tarn runbook TarnZoneDown
+              summary: Zone az1 is down
+              description: None of its hosts reports. `tarn status` counts the shares that are not served, and names the next command.
+    promql_expr_test:
+      - expr: count by (alertname, share_name, project, host, zone, primary_host) (ALERTS{alertstate="firing", host!=""})
+        eval_time: 14m
+        exp_samples:
+          - {labels: '{alertname="TarnReplicationFailing",share_name="web",project="p",host="h5",zone="half",primary_host="h1"}', value: 1}
+          - {labels: '{alertname="TarnProcessDown",host="h1",zone="az1"}', value: 1}

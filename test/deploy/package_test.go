@@ -76,6 +76,7 @@ func TestPackageContents(t *testing.T) {
 		"/usr/lib/sysusers.d/tarn.conf":           "-rw-r--r-- root/root",
 		"/usr/lib/tmpfiles.d/tarn.conf":           "-rw-r--r-- root/root",
 		"/etc/tarn/":                              "drwxr-xr-x root/root",
+		"/usr/share/tarn/alertmanager.yml":        "-rw-r--r-- root/root",
 		"/usr/share/tarn/tarn.rules.yml":          "-rw-r--r-- root/root",
 		"/usr/share/doc/tarn/reference/config.md": "-rw-r--r-- root/root",
 		"/usr/share/doc/tarn/copyright":           "-rw-r--r-- root/root",

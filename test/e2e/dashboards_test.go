@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"net/url"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -48,7 +47,7 @@ func (c *cluster) panelExpressions(t *testing.T, share, host string) (all []expr
 	if err != nil || len(files) < 3 {
 		t.Fatalf("dashboards %v: %v", files, err)
 	}
-	chosen := strings.NewReplacer("$share", share, "$host", host, "$instance", agent.Admin())
+	chosen := strings.NewReplacer("$share", share, "$host", host, "$instance", agent.Admin(), "$__range", "10m", "$__interval", "1s")
 	for _, file := range files {
 		var board struct {
 			Templating struct {
@@ -131,6 +130,9 @@ func (c *cluster) awaitShown(p *prometheus, expressions []expression, pattern st
 	})
 }
 
+// tablesOfTrouble matches the tables that are empty while all is well.
+const tablesOfTrouble = `^topk\(100, `
+
 // failOverDuringStream kills agent2, which has the active replica, while a slow stream leaves it. The copy
 // on agent1 takes over and loses the write, and agent2 returns with a divergent copy. Each passing state
 // lasts until Prometheus has seen it.
@@ -154,12 +156,7 @@ func (c *cluster) failOverDuringStream(p *prometheus, share string, panels []exp
 		writeFile(c.t, filepath.Join(dir, "small"), rand.Text())
 		_, _ = c.api.Replicas.ResyncReplica(c.t.Context(), &tarnv1.GetRequest{Id: copied}) // it only saves time
 	})
-	large, outside := make([]byte, 32<<20), filepath.Join(c.Dir(), "large")
-	_, _ = rand.Read(large) // never fails
-	writeFile(c.t, outside, string(large))
-	if err := os.Rename(outside, filepath.Join(dir, "large")); err != nil { // no snapshot has a part of it
-		c.t.Fatal(err)
-	}
+	c.writeLarge(dir, 32<<20)
 	streams := expression{"streams to both copies", `count(tarn_transfer_expected_bytes - tarn_transfer_done_bytes > 16e6) == 2`, true}
 	c.awaitShown(p, append(panels, streams), "tarn_transfer_expected_bytes", nil)
 	if err := c.Kill(c.t.Context(), "agent2"); err != nil {
@@ -167,6 +164,7 @@ func (c *cluster) failOverDuringStream(p *prometheus, share string, panels []exp
 	}
 	c.must("share", "set", "web", "--rate-limit", "0") // the receiver notices the break at the end of its buffers
 	c.awaitShown(p, panels, "tarn_step_errors_total", nil)
+	c.awaitShown(p, panels, tablesOfTrouble, nil)
 	c.checkLagHistory(share)
 	c.must("replica", "promote", "web/az1", "--force", "--reason", "agent2 is off", "--wait", "--timeout", "150s")
 	if err := c.Start("agent2"); err != nil {

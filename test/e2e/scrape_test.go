@@ -84,6 +84,9 @@ func absentInHealth() map[string]string {
 		"tarn_share_losses":                             "only of shares that lost writes",
 		"tarn_failover_data_loss_bound_seconds":         "only of shares that lost writes",
 		"tarn_share_unknown_replicas":                   "only of shares that a restore left undecided",
+		"tarn_replica_behind_seconds":                   "only of copies that are behind",
+		"tarn_replicas_behind":                          "only while copies are behind",
+		"tarn_shares_omitted":                           "only with metrics.max_shares",
 		"up":                                            "made by Prometheus itself",
 	}
 }
@@ -114,7 +117,7 @@ func TestMetricsAgainstRules(t *testing.T) {
 	reasons := absentInHealth()
 	for _, e := range expressions {
 		for _, name := range metricNames.FindAllString(e.expr, -1) {
-			if _, excused := reasons[name]; !names[name] && !excused && !strings.HasPrefix(name, "replica:") {
+			if _, excused := reasons[name]; !names[name] && !excused && !strings.Contains(name, ":") {
 				t.Errorf("%s uses %s, which no process of a running cluster has", e.where, name)
 			}
 		}
@@ -124,13 +127,14 @@ func TestMetricsAgainstRules(t *testing.T) {
 			t.Logf("not on any page: %s: %s", name, reasons[name])
 		}
 	}
-	p := c.prometheus(t)
+	p := c.prometheus(t, "")
 	c.evaluate(t, p, expressions)
 	c.failOverDuringStream(p, share, panels)
-	c.awaitShown(p, panels, "", nil)
+	seen := regexp.MustCompile(tablesOfTrouble) // during the outage
+	c.awaitShown(p, slices.DeleteFunc(panels, func(e expression) bool { return seen.MatchString(e.expr) }), "", nil)
 }
 
-var metricNames = regexp.MustCompile(`\b(?:replica:tarn|tarn|go|process)_[a-z0-9_:]+|\bup\b`)
+var metricNames = regexp.MustCompile(`\b(?:\w+:tarn|tarn|go|process)_[a-z0-9_:]+|\bup\b`)
 
 func promtoolCheck(t *testing.T, node, page string) {
 	t.Helper()
@@ -203,22 +207,31 @@ type prometheus struct {
 	started time.Time
 }
 
-func (c *cluster) prometheus(t *testing.T) *prometheus {
+// prometheus starts one with tarn's rules. With the address of an Alertmanager, the rules' waits are shortened.
+func (c *cluster) prometheus(t *testing.T, alertmanager string) *prometheus {
 	t.Helper()
-	path, err := exec.LookPath("prometheus")
-	if err != nil {
-		requireAll(t, "prometheus is not installed (Debian package prometheus)")
-	}
 	dir := t.TempDir()
 	// The same rules and targets, looked at often enough for a test.
 	rules := regexp.MustCompile(`interval: \w+`).ReplaceAllString(readText(t, "../../metrics/rules/tarn.rules.yml"), "interval: 1s")
-	writeFile(t, filepath.Join(dir, "tarn.rules.yml"), rules)
 	config := "global: {scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}\nrule_files: [tarn.rules.yml]\n" +
 		strings.ReplaceAll(c.scrapeConfig(dir), "- url:", "- refresh_interval: 5s\n        url:")
+	if alertmanager != "" {
+		rules, config = hastened(rules), strings.Replace(config, "1s", "3s", 2)+"alerting: {alertmanagers: [{static_configs: [{targets: ['"+alertmanager+"']}]}]}\n"
+	}
+	writeFile(t, filepath.Join(dir, "tarn.rules.yml"), rules)
 	writeFile(t, filepath.Join(dir, "prometheus.yml"), config)
+	address := monitor(t, "prometheus", "--config.file="+filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path="+filepath.Join(dir, "data"))
+	return &prometheus{"http://" + address, len(c.Nodes()), time.Now()}
+}
+
+// monitor runs Prometheus or Alertmanager on loopback until the test ends, and returns its address.
+func monitor(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	if _, err := exec.LookPath(program); err != nil {
+		requireAll(t, "the Debian package "+program+" is not installed")
+	}
 	address := freeAddress(t)
-	cmd := exec.Command(path, "--config.file="+filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path="+filepath.Join(dir, "data"),
-		"--web.listen-address="+address, "--log.level=warn")
+	cmd := exec.Command(program, append(args, "--web.listen-address="+address, "--log.level=warn")...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -229,7 +242,7 @@ func (c *cluster) prometheus(t *testing.T) *prometheus {
 		}
 		_ = cmd.Wait() // killed is what it says
 	})
-	return &prometheus{"http://" + address, len(c.Nodes()), time.Now()}
+	return address
 }
 
 func freeAddress(t *testing.T) string {

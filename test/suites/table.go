@@ -7,8 +7,9 @@ const (
 	// Permission bits do not bind root, so most end-to-end tests run without its rights.
 	asNobody = `-exec "$PWD/test/as-nobody"`
 
-	// The tests of test/e2e that need root or the sources, and those that use other people's clients.
+	// The tests of test/e2e that need root or the sources, those of the suite alerts, and those that use other people's clients.
 	e2eOfRoot    = "TestManageOnRealPools|TestLostZoneWithATree|TestManilaWire|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
+	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestWhyCopiesAreBehind"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
 	// These packages compute on one goroutine, where the race detector costs ten times the time and finds nothing.
@@ -45,9 +46,10 @@ var suites = []suite{
 	onHost("model", step{packages: sequential + " ./test ./test/model ./test/suites"}),
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10 " + manilaWire},
-		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|" + e2eOfClients, env: e2e, flags: asNobody},
+		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
 		step{name: "demo", command: "make demo"},
 		step{name: "demo-nobody", command: "test/as-nobody bin/tarn demo"}),
+	onHost("alerts", step{packages: "./test/e2e", run: e2eOfAlerts, env: e2e, flags: asNobody}),
 	onHost("clients",
 		step{name: "manila", packages: "./test/e2e", run: e2eOfClients, env: e2e, flags: asNobody},
 		step{name: "browser", packages: "./test/browser", env: e2e}),
@@ -117,7 +119,8 @@ var risks = []risk{
 	{"exports, boot", "servers-clients kernel-exports", "agent/export agent/units deploy"},
 	{"worker, ZFS", "crashes zfs kernel-conformance", "agent zfs"},
 	{"backups", "kernel-backup chaos-backup", "agent/offsite agent/privsep cmd/tarn/past"},
-	{"API, commands, formats", "e2e race", "cmd controlplane internal metrics proto raftfsm"},
+	{"API, commands, formats", "e2e race", "cmd controlplane internal proto raftfsm"},
+	{"metrics, alerts", "alerts e2e", "metrics"},
 	{"Manila, pages", "clients race", "controlplane/identityv3 controlplane/manila controlplane/web"},
 	{"addresses", "addresses kernel-addresses servers-witness", "agent/endpoint agent/netns"},
 	{"writable shares", "writable kernel-writable", "agent/gluster agent/mirror"},

@@ -27,12 +27,13 @@ var locations = map[string]string{
 	"deploy/package/sysusers.conf": "lib/sysusers.d/tarn.conf",
 	"deploy/package/tmpfiles.conf": "lib/tmpfiles.d/tarn.conf",
 	// These are outside of share/doc, which minimal images leave out.
-	"deploy/fence":                  "share/tarn/fence",
-	"metrics/rules/tarn.rules.yml":  "share/tarn/tarn.rules.yml",
-	"metrics/dashboards/tarn.json":  "share/tarn/dashboard.json",
-	"metrics/dashboards/share.json": "share/tarn/dashboard-share.json",
-	"metrics/dashboards/host.json":  "share/tarn/dashboard-host.json",
-	"proto/tarn/v1":                 "share/tarn/proto/tarn/v1",
+	"deploy/fence":                   "share/tarn/fence",
+	"metrics/rules/tarn.rules.yml":   "share/tarn/tarn.rules.yml",
+	"metrics/rules/alertmanager.yml": "share/tarn/alertmanager.yml",
+	"metrics/dashboards/tarn.json":   "share/tarn/dashboard.json",
+	"metrics/dashboards/share.json":  "share/tarn/dashboard-share.json",
+	"metrics/dashboards/host.json":   "share/tarn/dashboard-host.json",
+	"proto/tarn/v1":                  "share/tarn/proto/tarn/v1",
 }
 
 // substitutes gives the link target for source directories that are not installed as a whole.

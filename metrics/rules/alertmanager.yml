@@ -1,0 +1,42 @@
+# An example for Alertmanager 0.22 or later: one outage gives one notification, and its failovers another.
+# Put your own receiver in place of the last lines.
+route:
+  receiver: operators
+  group_by: [alertname, zone]
+  # An effect waits for the alert of its cause, which may come a scrape and half a minute later.
+  group_wait: 2m
+  group_interval: 5m
+  repeat_interval: 4h
+  routes:
+    - matchers: ['alertname=~"TarnZoneDown|TarnNoLeader|TarnTwoPrimaries|TarnTwoLivesOfAHost|TarnPrimaryRolledBack"']
+      group_wait: 10s
+    - matchers: ['alertname="TarnHostDown"']
+      group_wait: 1m
+    - matchers: ['alertname=~"TarnAutomaticFailover|TarnWritesLost"']
+      group_by: [severity]
+
+inhibit_rules:
+  - source_matchers: ['alertname="TarnZoneDown"']
+    target_matchers: ['alertname="TarnHostDown"']
+    equal: [zone]
+  # The shares, copies and processes of a dead host. An inhibited alert still inhibits others.
+  - source_matchers: ['alertname="TarnHostDown"']
+    target_matchers: ['alertname=~"TarnShareNotServed|TarnNoPrimary|TarnAutoFailoverBlocked|TarnReplicaLagging|TarnRPOMissed|TarnReplicationFailing|TarnTransferStalled|TarnProcessDown|TarnFenceDegraded"']
+    equal: [host]
+  # The copies that follow it.
+  - source_matchers: ['alertname="TarnHostDown"']
+    target_matchers: ['alertname=~"TarnReplicaLagging|TarnRPOMissed|TarnReplicationFailing|TarnTransferStalled"']
+    equal: [primary_host]
+  # These have no host: counts of the whole cluster, and shares that metrics.max_shares leaves out.
+  - source_matchers: ['alertname="TarnHostDown"']
+    target_matchers: ['alertname="TarnProblem"', 'kind=~"unprotected|too_few_replicas|shared_zone|host_unreachable"']
+  - source_matchers: ['alertname="TarnHostDown"']
+    target_matchers: ['alertname=~"TarnReplicationFailing|TarnTransferStalled"', 'host=""']
+  - source_matchers: ['alertname="TarnRPOMissed"']
+    target_matchers: ['alertname="TarnReplicaLagging"']
+    equal: [replica]
+
+receivers:
+  - name: operators
+    webhook_configs:
+      - url: http://127.0.0.1:5001/
