@@ -69,6 +69,7 @@ func (a *Agent) build(cfg Config) error {
 	if err != nil {
 		return err
 	}
+	metrics.RegisterName(a.registry, cfg.Name)
 	metrics.RegisterCertificate(a.registry, material.Dates)
 	for _, text := range identity.Loose(filepath.Join(cfg.PKIDir, identity.NodeKeyFile), cfg.Gossip.KeyFile) {
 		cfg.Logger.Warn("a secret can be read by others", "err", text)

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -66,7 +67,8 @@ func (r *reporter) send(ctx context.Context) error {
 				r.cfg.Logger.Warn("report was not taken", "err", err)
 			}
 			failing = true
-			timer.Reset(min(r.cfg.ReportInterval, time.Second))
+			pause := min(r.cfg.ReportInterval, time.Second)
+			timer.Reset(pause/2 + rand.N(pause)) // so that the hosts do not return to a new leader together
 			continue
 		}
 		switch {

@@ -44,13 +44,14 @@ type Config struct {
 	// ReplicaStateUpdateInterval is how long a manually set replica_state is kept. Default 300 s.
 	ReplicaStateUpdateInterval time.Duration `toml:"replica_state_update_interval"`
 
-	Gossip config.Gossip `toml:"gossip"`
-	Admin  config.Admin  `toml:"admin"`
-	Raft   RaftConfig    `toml:"raft"`
-	Lease  LeaseConfig   `toml:"lease"`
-	Hosts  HostsConfig   `toml:"hosts"`
-	API    APIConfig     `toml:"api"`
-	Log    config.Log    `toml:"log"`
+	Gossip  config.Gossip `toml:"gossip"`
+	Admin   config.Admin  `toml:"admin"`
+	Metrics MetricsConfig `toml:"metrics"`
+	Raft    RaftConfig    `toml:"raft"`
+	Lease   LeaseConfig   `toml:"lease"`
+	Hosts   HostsConfig   `toml:"hosts"`
+	API     APIConfig     `toml:"api"`
+	Log     config.Log    `toml:"log"`
 	// Keystone validates tokens that this cluster did not issue. Default: none.
 	Keystone keystone.Config `toml:"keystone"`
 	// Stonith are commands that switch storage hosts off. Default: none.
@@ -80,6 +81,13 @@ type APIConfig struct {
 	RequestsPerSecond float64 `toml:"requests_per_second"`
 	// Burst is how many requests may come at once. Default: twice RequestsPerSecond.
 	Burst int `toml:"burst"`
+}
+
+// MetricsConfig limits the leader's metrics.
+type MetricsConfig struct {
+	// MaxShares is the most shares that have series of their own. A larger cluster has them only for shares in trouble.
+	// Default 0: no limit.
+	MaxShares uint32 `toml:"max_shares"`
 }
 
 // RaftConfig holds Raft's timeouts and its settings for log compaction.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"tarn/controlplane/api"
@@ -13,6 +14,7 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/display"
 	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -25,6 +27,7 @@ const gib = 1 << 30
 func (n *Node) registerMetrics() {
 	metrics.RegisterRaft(n.registry, n.raftMetrics)
 	metrics.RegisterFleet(n.registry, n.fleet)
+	metrics.RegisterName(n.registry, cmp.Or(n.cfg.Name, n.cfg.Advertise))
 	metrics.RegisterCertificate(n.registry, n.material.Dates)
 }
 
@@ -132,15 +135,17 @@ func (n *Node) fleet() metrics.Fleet {
 		return metrics.Fleet{Refused: math.NaN()}
 	}
 	v, now := n.fsm.View(), time.Now()
-	f := metrics.Fleet{Refused: float64(len(n.soft.Refused(now)))}
+	f := metrics.Fleet{Refused: float64(len(n.soft.Refused(now))), MaxShares: int(n.cfg.Metrics.MaxShares)}
 	for h := range v.Hosts() {
 		n.sampleHost(&f, v, h)
 	}
+	var counting sync.WaitGroup
+	counting.Go(func() { f.Problems = sampleProblems(api.CountProblems(n.services)) })
 	for s := range v.Shares() {
 		n.sampleShare(&f, v, s, now)
 	}
 	n.sampleService(&f, v, now)
-	f.Problems = sampleProblems(api.CountProblems(n.services))
+	counting.Wait()
 	return f
 }
 
@@ -165,7 +170,7 @@ func (n *Node) sampleService(f *metrics.Fleet, v *raftfsm.View, now time.Time) {
 	i := 0
 	for s := range v.Shares() {
 		f.Shares[i].Served = servedValue(serving(s))
-		f.Shares[i].FailoverBlocked = reconcile.FailoverBlocked(policy, v, observed, s) != ""
+		f.Shares[i].FailoverBlocked = f.Shares[i].Served != 1 && reconcile.FailoverBlocked(policy, v, observed, s) != ""
 		i++
 	}
 }
@@ -206,7 +211,7 @@ func (n *Node) sampleHost(f *metrics.Fleet, v *raftfsm.View, h *tarnv1.Host) {
 		}
 		f.Pools = append(f.Pools, metrics.PoolSample{
 			Host: h.GetName(), Pool: p.GetName(), Size: total * gib, Free: free * gib,
-			Reserve: total * gib * float64(p.GetReservedPercentage()) / 100, Healthy: health == "" || health == "ONLINE",
+			Reserve: total * gib * float64(p.GetReservedPercentage()) / 100, Healthy: health == "" || health == "ONLINE", HostDown: !host.Up,
 		})
 	}
 	f.Hosts = append(f.Hosts, host)
@@ -232,10 +237,14 @@ func (n *Node) sampleShare(f *metrics.Fleet, v *raftfsm.View, s *tarnv1.Share, n
 			share.Writers = append(share.Writers, name)
 		}
 		if r.GetId() == s.GetFencing().GetOwnerReplicaId() {
-			share.PrimaryHost = name
+			share.PrimaryHost, share.PrimaryZone = name, r.GetAvailabilityZone()
 		}
 		if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_UNSPECIFIED {
-			f.Replicas = append(f.Replicas, sampleReplica(s, r, seen, name))
+			sample := sampleReplica(s, r, seen, name)
+			if reason, lag := (problem.Copy{View: v, Soft: n.soft, Now: now, Share: s, Replica: r, Seen: seen}).Behind(); reason != 0 {
+				sample.Reason, sample.Behind = display.Enum(reason), lag.Seconds()
+			}
+			f.Replicas = append(f.Replicas, sample)
 		}
 	}
 	f.Shares = append(f.Shares, share)
@@ -244,7 +253,7 @@ func (n *Node) sampleShare(f *metrics.Fleet, v *raftfsm.View, s *tarnv1.Share, n
 func sampleReplica(s *tarnv1.Share, r *tarnv1.Replica, seen *tarnv1.ReplicaObservation, host string) metrics.ReplicaSample {
 	out := metrics.ReplicaSample{
 		Share: s.GetId(), Replica: r.GetId(), Host: host, State: stateName(r.GetReplicaState()),
-		ShareName: cmp.Or(s.GetName(), s.GetId()), Zone: r.GetAvailabilityZone(),
+		ShareName: cmp.Or(s.GetName(), s.GetId()), Zone: r.GetAvailabilityZone(), Project: s.GetProjectId(),
 		Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN(),
 		RPO: assignment.ReplicaRPO(s, r).Seconds(),
 	}

@@ -17,6 +17,8 @@ type Fleet struct {
 	Problems []ProblemSample
 	// Refused is the number of agents whose registration is refused; NaN on nodes that do not lead.
 	Refused float64
+	// MaxShares is the setting metrics.max_shares.
+	MaxShares int
 }
 
 // ProblemSample counts the problems of one kind. Alert is the rule that fires for them.
@@ -32,6 +34,7 @@ type ShareSample struct {
 	Name        string
 	Project     string
 	PrimaryHost string // name of the owner's host
+	PrimaryZone string
 	Policy      string // replication type, "none" without
 	Epoch       uint64
 	// Writers are the hosts that report the share as writable. A healthy share has exactly one.
@@ -59,6 +62,10 @@ type ReplicaSample struct {
 	Host    string
 	// ShareName and Zone form the replica's readable name, as in web/az2.
 	ShareName, Zone string
+	Project         string
+	// Reason says why a copy is behind, and Behind by how many seconds. Reason is empty for any other replica.
+	Reason string
+	Behind float64
 	// State is one of ReplicaStates.
 	State string
 	// Lag is in seconds and keeps growing while the agent is silent. It is NaN if unknown.
@@ -100,6 +107,8 @@ type PoolSample struct {
 	Free    float64
 	Reserve float64 // bytes that the scheduler leaves free
 	Healthy bool
+	// HostDown means that the health is unknown.
+	HostDown bool
 }
 
 // ScrubSample is the integrity of one pool, which may be away.
@@ -119,6 +128,10 @@ func RegisterFleet(reg prometheus.Registerer, source FleetSource) {
 		to.gauge("tarn_hosts_refused", "Agents whose registration the leader refuses.", fleet.Refused)
 		for _, p := range fleet.Problems {
 			p.emit(to)
+		}
+		fleet.emitTotals(to)
+		if omitted := fleet.keepTroubled(); fleet.MaxShares > 0 {
+			to.gauge("tarn_shares_omitted", "Shares in trouble that have no series, because of metrics.max_shares; absent without that setting.", float64(omitted))
 		}
 		for _, s := range fleet.Shares {
 			s.emit(to.with("share", s.Share))
@@ -148,7 +161,7 @@ func (p ProblemSample) emit(of scrape) {
 }
 
 func (s ShareSample) emit(of scrape) {
-	of.gauge("tarn_share_info", "Always 1; the labels describe the share.", 1, "name", s.Name, "project", s.Project, "primary_host", s.PrimaryHost, "policy", s.Policy)
+	of.gauge("tarn_share_info", "Always 1; the labels describe the share.", 1, "name", s.Name, "project", s.Project, "primary_host", s.PrimaryHost, "policy", s.Policy, "zone", s.PrimaryZone)
 	of.gauge("tarn_share_epoch", "Fencing epoch; it never falls.", float64(s.Epoch))
 	of.gauge("tarn_failover_data_loss_bound_seconds", "Upper bound of the time whose writes the share's last failover lost; absent if none.", s.LossBound)
 	of.gauge("tarn_share_served", "1 if clients can reach the share, 0 if not; absent while that is unknown or changing, as during creation or promotion.", s.Served)
@@ -173,7 +186,11 @@ func (s ShareSample) emit(of scrape) {
 }
 
 func (r ReplicaSample) emit(of scrape) {
-	of.gauge("tarn_replica_info", "Always 1; ref is the share's name and the replica's zone.", 1, "ref", r.ShareName+"/"+r.Zone, "host", r.Host)
+	of.gauge("tarn_replica_info", "Always 1; ref is the share's name and the replica's zone.", 1, "ref", r.ShareName+"/"+r.Zone, "host", r.Host, "zone", r.Zone)
+	if r.Reason != "" {
+		of.gauge("tarn_replica_behind_seconds", "Lag of a copy that is beyond its RPO or out of sync, with the reason; for a first transfer, the copy's age. Absent for other replicas.", r.Behind,
+			"share_name", r.ShareName, "project", r.Project, "host", r.Host, "zone", r.Zone, "reason", r.Reason)
+	}
 	for _, state := range ReplicaStates() {
 		of.gauge("tarn_replica_state", "1 for the state that the replica is in, 0 for the others.", boolValue(state == r.State), "state", state)
 	}
@@ -198,5 +215,5 @@ func (p PoolSample) emit(of scrape) {
 	of.gauge("tarn_pool_size_bytes", "Size of the pool.", p.Size)
 	of.gauge("tarn_pool_free_bytes", "Unused space of the pool.", p.Free)
 	of.gauge("tarn_pool_reserved_bytes", "Space that the scheduler leaves free.", p.Reserve)
-	of.gauge("tarn_pool_healthy", "1 while the pool's health is ONLINE.", boolValue(p.Healthy))
+	of.gauge("tarn_pool_healthy", "1 while the pool's health is ONLINE; absent while its host is down.", valueOrNaN(!p.HostDown, boolValue(p.Healthy)))
 }

@@ -24,6 +24,7 @@ func filled(t *testing.T) *prometheus.Registry {
 	RegisterFleet(reg, func() Fleet { return sampleFleet() })
 	RegisterRaft(reg, func() Raft { return Raft{Leader: true, LeaderKnown: true, Term: 3, SinceContact: time.Second} })
 	RegisterGossipKeys(reg, func() int { return 1 })
+	RegisterName(reg, "n1")
 	RegisterCertificate(reg, func() (a, b, c time.Time) { return })
 	bridge := NewBridge(reg)
 	bridge.IncrCounter([]string{"raft", "apply"}, 1)
@@ -81,14 +82,15 @@ func fillAgent(a *Agent) {
 
 func sampleFleet() Fleet {
 	return Fleet{
-		Problems: []ProblemSample{{Kind: "no_copy", Alert: "TarnProblem", Count: 1}},
+		MaxShares: 2,
+		Problems:  []ProblemSample{{Kind: "no_copy", Alert: "TarnProblem", Count: 1}},
 		Shares: []ShareSample{
 			{Share: "s", Name: "home", Project: "p", PrimaryHost: "h1", Policy: "readable", Epoch: 4, Writers: []string{"h1"}, LossBound: math.NaN(), Served: 1},
 			{Share: "lost", Name: "b", Project: "p", PrimaryHost: "h2", Policy: "dr", Epoch: 1, LossBound: 12, Losses: 1, FailoverBlocked: true, Unknown: 1},
 		},
 		Replicas: []ReplicaSample{
 			{Share: "s", Replica: "r", Host: "h2", State: "in_sync", Lag: 2.5, LagBytes: 10, LagSnapshots: 1, RPO: 60, AckedSnapshot: 1e9},
-			{Share: "s", Replica: "new", Host: "h3", State: "out_of_sync",
+			{Share: "s", Replica: "new", Host: "h3", State: "out_of_sync", Reason: "first_transfer", Behind: 3,
 				Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN()},
 		},
 		Hosts:  []HostSample{{Host: "h1", Zone: "az1", Up: true, Replicas: 2}},

@@ -66,6 +66,7 @@ func metricsPage(t *testing.T) string {
 	agentRegistry, leaderRegistry := filledAgent(t), prometheus.NewRegistry()
 	NewGossipBridge(agentRegistry)
 	RegisterGossipKeys(agentRegistry, func() int { return 1 })
+	RegisterName(agentRegistry, "h1")
 	RegisterCertificate(agentRegistry, func() (a, b, c time.Time) { return })
 	RegisterFleet(leaderRegistry, sampleFleet)
 	node, agent, leader := tableRows(t, filled(t)), tableRows(t, agentRegistry), tableRows(t, leaderRegistry)

@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"tarn/internal/testenv"
-
 	"github.com/prometheus/client_golang/prometheus"
 	"sigs.k8s.io/yaml"
+
+	"tarn/internal/testenv"
 )
 
 // promtool runs Prometheus' promtool in dir, and fails the test if it reports an error.
@@ -101,7 +101,7 @@ func rules(t *testing.T) []rule {
 	return all
 }
 
-var metricName = regexp.MustCompile(`\b(?:replica:tarn|tarn|go|process)_[a-z0-9_:]+|\bup\b`)
+var metricName = regexp.MustCompile(`\b(?:\w+:tarn|tarn|go|process)_[a-z0-9_:]+|\bup\b`)
 
 // check reports names in expr that no registry holds.
 func check(t *testing.T, where, expr string, names map[string]bool) {
@@ -190,7 +190,7 @@ func TestDashboardIsNotGreenWithoutALeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	var checks []any
-	for _, p := range board.Panels[1:7] {
+	for _, p := range board.Panels[5:11] {
 		for at, want := range map[string]int{"0m": 0, "1m": -1} {
 			expr := strings.ReplaceAll(p.Targets[0].Expr, "$share", ".*")
 			checks = append(checks, map[string]any{"expr": expr, "eval_time": at, "exp_samples": []any{map[string]any{"value": want}}})
@@ -213,7 +213,7 @@ func TestDashboardExpressionsParse(t *testing.T) {
 		Expr   string `json:"expr"`
 	}
 	var records []record
-	replace := strings.NewReplacer("$share", "s", "$__rate_interval", "1m")
+	replace := strings.NewReplacer("$share", "s", "$__range", "1h", "$__interval", "1m")
 	for _, board := range dashboards(t) {
 		for _, p := range board.Panels {
 			for _, target := range p.Targets {

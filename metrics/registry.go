@@ -102,3 +102,8 @@ func rpcBuckets() []float64 {
 func stepBuckets() []float64 {
 	return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 5, 15, 60, 300, 1800, 7200, 43200}
 }
+
+// RegisterName exports the name of the node or host, which alerts and legends show in place of its address.
+func RegisterName(reg prometheus.Registerer, name string) {
+	maker{reg}.gauge("tarn_process_info", "Always 1; host is the name of the control-plane node or storage host.", "host").WithLabelValues(name).Set(1)
+}

@@ -25,7 +25,10 @@ func (s *state) Share(id string) (*tarnv1.Share, bool) {
 	if id == "" { // as for the group of a share that has none
 		return nil, false
 	}
-	return s.shares.get(&tarnv1.Share{Id: id})
+	key := s.shares.borrowKey()
+	defer s.shares.returnKey(key)
+	key.Id = id
+	return s.shares.get(key)
 }
 
 // SharesOfProject yields the project's shares.
@@ -50,7 +53,10 @@ func (s *state) SharesFromSnapshot(snapshotID string) iter.Seq[*tarnv1.Share] {
 
 // Replica returns the replica with the id.
 func (s *state) Replica(id string) (*tarnv1.Replica, bool) {
-	return s.replicas.get(&tarnv1.Replica{Id: id})
+	key := s.replicas.borrowKey()
+	defer s.replicas.returnKey(key)
+	key.Id = id
+	return s.replicas.get(key)
 }
 
 func (s *state) replicasOf(shareID string) iter.Seq[*tarnv1.Replica] {
@@ -64,7 +70,10 @@ func (s *state) ReplicasOnHost(hostID string) iter.Seq[*tarnv1.Replica] {
 
 // ReplicasOfShare lists the share's replicas, oldest first, in a fresh slice.
 func (s *state) ReplicasOfShare(shareID string) []*tarnv1.Replica {
-	all := s.replicas.collect(replicaByShare, &tarnv1.Replica{ShareId: shareID})
+	key := s.replicas.borrowKey()
+	defer s.replicas.returnKey(key)
+	key.ShareId = shareID
+	all := s.replicas.collect(replicaByShare, key)
 	slices.SortFunc(all, func(a, b *tarnv1.Replica) int {
 		return cmp.Or(compareTime(a.GetCreatedAt(), b.GetCreatedAt()), strings.Compare(a.GetId(), b.GetId()))
 	})
@@ -131,13 +140,23 @@ func (s *state) Message(id string) (*tarnv1.UserMessage, bool) {
 	return s.messages.get(&tarnv1.UserMessage{Id: id})
 }
 
+// MessagesAbout yields the messages about a resource.
+func (s *state) MessagesAbout(id string) iter.Seq[*tarnv1.UserMessage] {
+	return s.messages.from(messageBySubject, &tarnv1.UserMessage{ResourceId: id}, func(m *tarnv1.UserMessage) bool { return m.GetResourceId() == id })
+}
+
 // MessagesOfProject yields the project's messages.
 func (s *state) MessagesOfProject(project string) iter.Seq[*tarnv1.UserMessage] {
 	return s.messages.with(messageByProject, &tarnv1.UserMessage{ProjectId: project})
 }
 
 // Host returns the host with the id.
-func (s *state) Host(id string) (*tarnv1.Host, bool) { return s.hosts.get(&tarnv1.Host{Id: id}) }
+func (s *state) Host(id string) (*tarnv1.Host, bool) {
+	key := s.hosts.borrowKey()
+	defer s.hosts.returnKey(key)
+	key.Id = id
+	return s.hosts.get(key)
+}
 
 // HostByName returns the host with the name.
 func (s *state) HostByName(name string) (*tarnv1.Host, bool) {

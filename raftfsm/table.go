@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"iter"
+	"sync/atomic"
 
 	"github.com/google/btree"
 )
@@ -36,10 +37,12 @@ type table[T any] struct {
 	owner   *token
 	indexes []index[T]
 	trees   []*btree.BTreeG[*T]
+	// spare is a key that no reader is using; see borrowKey.
+	spare *atomic.Pointer[T]
 }
 
 func newTable[T any](owner *token, indexes ...index[T]) *table[T] {
-	t := &table[T]{owner: owner, indexes: indexes}
+	t := &table[T]{owner: owner, indexes: indexes, spare: new(atomic.Pointer[T])}
 	for _, ix := range indexes {
 		t.trees = append(t.trees, btree.NewG(degree, btree.LessFunc[*T](ix.less)))
 	}
@@ -53,7 +56,7 @@ func mutable[T any](owner *token, slot **table[T]) *table[T] {
 	if t.owner == owner {
 		return t
 	}
-	c := &table[T]{owner: owner, indexes: t.indexes, trees: make([]*btree.BTreeG[*T], len(t.trees))}
+	c := &table[T]{owner: owner, indexes: t.indexes, spare: t.spare, trees: make([]*btree.BTreeG[*T], len(t.trees))}
 	for i, tree := range t.trees {
 		c.trees[i] = tree.Clone()
 	}
@@ -98,6 +101,20 @@ func (t *table[T]) remove(key *T) (*T, bool) {
 
 // get returns the record with the primary key of key.
 func (t *table[T]) get(key *T) (*T, bool) { return t.trees[0].Get(key) }
+
+// borrowKey returns an empty record to search with. Records are large, and a new one for each look-up would be most of a
+// leader's garbage.
+func (t *table[T]) borrowKey() *T {
+	if key := t.spare.Swap(nil); key != nil {
+		return key
+	}
+	return new(T)
+}
+
+func (t *table[T]) returnKey(key *T) {
+	*key = *new(T)
+	t.spare.Store(key)
+}
 
 func (t *table[T]) len() int { return t.trees[0].Len() }
 

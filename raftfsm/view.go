@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"encoding/binary"
 	"iter"
 	"slices"
 	"time"
@@ -51,6 +52,16 @@ func (v *View) HostRevision(hostID string) (revision uint64, changed <-chan stru
 		return w.revision, w.changed
 	}
 	return 0, v.changed
+}
+
+// HostStamp returns HostRevision together with the hash of the log up to it, or nil for an unknown host. An index alone
+// may mean another entry after a takeover or a restore. Two views with the same stamp assign the same to the host.
+func (v *View) HostStamp(hostID string) []byte {
+	w, ok := v.watch.get(&hostWatch{host: hostID})
+	if !ok {
+		return nil
+	}
+	return append(binary.BigEndian.AppendUint64(nil, w.revision), w.hash[:]...)
 }
 
 // HostChanges returns the sorted ids of the shares whose assignments on the host may have changed

@@ -12,7 +12,9 @@ import (
 type hostWatch struct {
 	host     string
 	revision uint64
-	changed  chan struct{}
+	// hash is that of the log up to revision.
+	hash    [32]byte
+	changed chan struct{}
 	// recent lists the changes after the revision since, oldest first.
 	recent []concern
 	since  uint64
@@ -63,7 +65,9 @@ func (tx *txn) settleWatches() {
 		} else {
 			old = &hostWatch{host: id, since: tx.s.index} // earlier changes are unknown
 		}
-		t.put(old.next(tx.s.index, tx.touchedHosts[id]))
+		next := old.next(tx.s.index, tx.touchedHosts[id])
+		next.hash = tx.s.hash
+		t.put(next)
 	}
 }
 

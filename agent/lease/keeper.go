@@ -94,6 +94,7 @@ func (c Config) validate() error {
 type Keeper struct {
 	config Config
 	kick   chan struct{}
+	last   LastGrant
 
 	mu      sync.Mutex
 	holder  *Holder
@@ -143,6 +144,7 @@ func NewKeeper(config Config) (*Keeper, error) {
 // or has another epoch, is no longer held when Want returns. Its target stays armed until Settled or
 // its deadline.
 func (k *Keeper) Want(shares []Share) {
+	k.last.Forget()
 	k.mu.Lock()
 	news := k.holder.Want(shares)
 	k.heard = true
@@ -164,6 +166,7 @@ func (k *Keeper) Want(shares []Share) {
 // Change is like Want for a part of the set: it replaces the shares in before by those in after. Its
 // cost does not depend on the number of other shares. Call it only after Want.
 func (k *Keeper) Change(before, after []Share) {
+	k.last.Forget()
 	k.mu.Lock()
 	news := k.holder.Change(before, after)
 	touched := map[string]bool{}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -76,7 +77,7 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 	if !ok {
 		return nil
 	}
-	resp, err := k.ask(ctx, k.message(asked, token))
+	resp, again, err := k.ask(ctx, k.message(asked, token))
 	if len(asked.Shares) == 0 && err != nil {
 		return nil // no lease depends on this request
 	}
@@ -91,6 +92,9 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 	}
 	if k.recordSession(resp); len(asked.Shares) == 0 || resp.GetAnotherLife() {
 		return nil
+	}
+	if again {
+		return k.renew(ctx, all)
 	}
 	k.revoke(resp.GetRevoked(), asked)
 	k.guardEnded(ctx)
@@ -107,10 +111,10 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 	return nil
 }
 
-func (k *Keeper) ask(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
+func (k *Keeper) ask(ctx context.Context, req *tarnv1.RenewLeaseRequest) (resp *tarnv1.RenewLeaseResponse, again bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*k.config.Every)
 	defer cancel()
-	return k.config.Renewer.RenewLease(ctx, req)
+	return k.last.Renew(ctx, k.config.Renewer, req)
 }
 
 // recordSession stores the session token and the grace period of a response. Only the response that
@@ -148,7 +152,8 @@ func (k *Keeper) request(all bool) (asked Asked, token []byte, ok bool) {
 
 func (k *Keeper) message(asked Asked, token []byte) *tarnv1.RenewLeaseRequest {
 	req := &tarnv1.RenewLeaseRequest{HostId: k.config.HostID, SessionId: k.config.SessionID, Nonce: asked.Nonce, Echo: token}
-	for id, s := range asked.Shares {
+	for _, id := range slices.Sorted(maps.Keys(asked.Shares)) { // LastGrant compares them in order
+		s := asked.Shares[id]
 		req.Shares = append(req.Shares, &tarnv1.LeaseShare{ShareId: s.ShareID, ReplicaId: id, Epoch: s.Epoch})
 	}
 	return req

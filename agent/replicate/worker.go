@@ -357,6 +357,7 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 	switch r.GetObservedRole() {
 	case tarnv1.Role_ROLE_SECONDARY:
 		v.addLag(r, time.Now())
+		r.OutsideHours = w.cfg.Pace != nil && !w.cfg.Pace.Open(w.assigned)
 	case tarnv1.Role_ROLE_ACTIVE:
 		if t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID); ok && !t.Listed.IsZero() {
 			r.DirtyBytes, r.UsedBytes = t.Dirty, t.Used
@@ -411,7 +412,9 @@ func (w *Worker) failed(k kind, err error) {
 		f.until = f.last.Add(feedPatience) // followSource ends the backoff when a head is announced
 	}
 	code, sentence := explain(k, err)
-	w.cfg.Hooks.Error(code)
+	if !f.tolerated() {
+		w.cfg.Hooks.Error(code)
+	}
 	if f.tolerated() || k == doClaim && f.count > 1 {
 		w.log.Debug("waiting", "action", string(k), "err", err)
 		return

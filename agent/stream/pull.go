@@ -253,6 +253,9 @@ func (p *Pull) Progress() *tarnv1.TransferProgress {
 		Kind: p.Step.Kind, FromGuid: uint64(p.Step.From), ToGuid: uint64(p.Step.To),
 		ExpectedBytes: p.Step.Estimate, DoneBytes: done, Elapsed: durationpb.New(elapsed),
 	}
+	if limit := p.limit.Load(); limit != nil {
+		t.RateLimit = int64(limit.Limit())
+	}
 	if s := elapsed.Seconds(); s > 0 {
 		t.BytesPerSecond = float64(done) / s
 	}

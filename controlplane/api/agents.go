@@ -23,6 +23,7 @@ type agentService struct {
 	revocations revocations
 	connections connections
 	spread      clockSpread
+	renewals    batches
 }
 
 // Register implements tarnv1connect.AgentServiceHandler. It writes to the log only if the registration
@@ -189,47 +190,4 @@ func checkSession(v *raftfsm.View, hostID, session string) error {
 		return gate.Refused("session_id", "another session of this host has registered since; register again")
 	}
 	return nil
-}
-
-// RenewLease implements tarnv1connect.AgentServiceHandler. The order matters: the quorum round begins
-// after the request has arrived, and the grant is recorded before the state that decides on it is
-// read. No lease is granted while the share is fencing. A duplicate of the agent gets none either, and
-// its request must not be recorded as a grant.
-func (s *agentService) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
-	if err := gate.From(ctx).SpeaksFor(req.GetHostId()); err != nil {
-		return nil, err
-	}
-	if err := s.proveLeadership(ctx); err != nil {
-		return nil, err
-	}
-	v := s.State.View()
-	out, err := s.beginRenewal(v, req)
-	if err != nil {
-		s.Count("lease", "refused", len(req.GetShares()))
-		return nil, err
-	}
-	if out.GetAnotherLife() {
-		s.Count("lease", "refused", len(req.GetShares()))
-		return out, nil
-	}
-	// Check before recording the grant: a host that gets nothing must not seem to hold a lease.
-	if !assignment.EntitledToAny(v, req.GetHostId(), req.GetShares()) {
-		out.Revoked = req.GetShares()
-		s.Count("lease", "revoked", len(out.Revoked))
-		return out, nil
-	}
-	granted := s.Leases.Grant(req.GetHostId(), time.Now())
-	v = s.State.View()
-	err = checkSession(v, req.GetHostId(), req.GetSessionId())
-	if err == nil && !granted {
-		err = gate.Refused("session_id", "another machine is about to register as this host")
-	}
-	if err != nil {
-		s.Count("lease", "refused", len(req.GetShares()))
-		return nil, err
-	}
-	out.Granted, out.Revoked = assignment.Entitled(v, req.GetHostId(), req.GetShares())
-	s.Count("lease", "granted", len(out.Granted))
-	s.Count("lease", "revoked", len(out.Revoked))
-	return out, nil
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -54,8 +55,10 @@ func (s *monitoring) GetLagHistory(ctx context.Context, req *tarnv1.GetLagHistor
 
 // RecordLags adds the lag of every replica at now to the leader's lag history.
 func RecordLags(v *raftfsm.View, soft *observe.State, now time.Time) {
+	shares := sharesToSample(v, soft, now)
 	soft.Lags().Record(now, func(yield func(string, *tarnv1.ReplicaObservation) bool) {
-		for s := range v.Shares() {
+		for id := range shares {
+			s, _ := v.Share(id)
 			for _, r := range v.ReplicasOfShare(s.GetId()) {
 				var seen *tarnv1.ReplicaObservation
 				if !problem.Filling(s, r) {
@@ -67,4 +70,26 @@ func RecordLags(v *raftfsm.View, soft *observe.State, now time.Time) {
 			}
 		}
 	})
+}
+
+// sharesToSample returns the shares that have a lag, a new report or a late host. It forgets deleted replicas.
+func sharesToSample(v *raftfsm.View, soft *observe.State, now time.Time) map[string]bool {
+	shares, replicas := map[string]bool{}, soft.TakeUnsampled()
+	maps.Copy(replicas, soft.Lags().Moving())
+	for id := range replicas {
+		if r, ok := v.Replica(id); ok {
+			shares[r.GetShareId()] = true
+		} else {
+			soft.Lags().Forget(id)
+		}
+	}
+	heard := soft.Snapshot(now, nil)
+	for h := range v.Hosts() {
+		if !heard.Current(h.GetId()) {
+			for r := range v.ReplicasOnHost(h.GetId()) {
+				shares[r.GetShareId()] = true
+			}
+		}
+	}
+	return shares
 }

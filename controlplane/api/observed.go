@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -54,6 +55,15 @@ func (c *core) observation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, 
 		}
 		o.WaitingFor = name + ", which has " + on.what + " and is not heard of"
 		return o
+	}
+	return o
+}
+
+// withLagReason returns a replica's observation with the reason for which it is behind. Only the leader knows one.
+func (c *core) withLagReason(v *raftfsm.View, r *tarnv1.Replica, o *tarnv1.ReplicaObservation, now time.Time) *tarnv1.ReplicaObservation {
+	if o != nil {
+		share, _ := v.Share(r.GetShareId())
+		o.LagReason, _ = problem.Copy{View: v, Soft: c.Soft, Now: now, Share: share, Replica: r, Seen: o}.Behind()
 	}
 	return o
 }

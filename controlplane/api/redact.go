@@ -44,7 +44,7 @@ func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Shar
 
 func (c *core) replicaWithObservation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica) *tarnv1.Replica {
 	now := time.Now()
-	out := redactReplica(v, who, r, c.observation(v, who, r, now))
+	out := redactReplica(v, who, r, c.withLagReason(v, r, c.observation(v, who, r, now), now))
 	if share, _ := v.Share(r.GetShareId()); share.GetTree() != nil && share.GetFencing().GetOwnerReplicaId() != r.GetId() {
 		c.addWorstMember(v, share, r, out, now)
 	}

@@ -216,6 +216,9 @@ func (c *core) replicaFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListR
 
 // receiving reports whether r is a copy that receives a stream. For a group, the members' streams count.
 func (c *core) receiving(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica) bool {
+	if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+		return false
+	}
 	share, _ := v.Share(r.GetShareId())
 	if seen := c.Soft.Contact(r).Replica; share.GetTree() == nil && (seen == nil || seen.Report.GetTransfer() == nil) {
 		return false // this spares most replicas the costly test

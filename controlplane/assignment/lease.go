@@ -1,6 +1,7 @@
 package assignment
 
 import (
+	"bytes"
 	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -42,6 +43,25 @@ func grant(view *raftfsm.View, wanted *tarnv1.LeaseShare) *tarnv1.LeaseShare {
 // EntitledToAny reports whether Entitled would grant at least one of the shares.
 func EntitledToAny(view *raftfsm.View, hostID string, shares []*tarnv1.LeaseShare) bool {
 	return slices.ContainsFunc(shares, func(s *tarnv1.LeaseShare) bool { return mayServe(view, hostID, s) })
+}
+
+// Revision returns the value with which a host may renew all the shares that Entitled has granted it from this view,
+// without naming them. It is nil if one of those rights could end without a change of the host's assignments: that of a
+// member whose group has no replica on the host.
+func Revision(view *raftfsm.View, hostID string, granted []*tarnv1.LeaseShare) []byte {
+	here := func(r *tarnv1.Replica) bool { return r.GetHostId() == hostID }
+	for _, g := range granted {
+		if share, _ := view.Share(g.GetShareId()); share.GetGroupId() != "" && !slices.ContainsFunc(view.ReplicasOfShare(share.GetGroupId()), here) {
+			return nil
+		}
+	}
+	return view.HostStamp(hostID)
+}
+
+// Unchanged reports whether Entitled would give the same grants as in the view from which revision came. The caller has
+// the same duties as with Entitled.
+func Unchanged(view *raftfsm.View, hostID string, revision []byte) bool {
+	return len(revision) > 0 && bytes.Equal(revision, view.HostStamp(hostID))
 }
 
 func mayServe(view *raftfsm.View, hostID string, wanted *tarnv1.LeaseShare) bool {

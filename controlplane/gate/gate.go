@@ -112,6 +112,7 @@ func (g *Gate) Interceptors(admitted connect.Interceptor) connect.HandlerOption 
 		limiting{limits: newLimits(g.Limit)},
 		authorize{table: g.table, policies: g.Policies},
 		admitted,
+		newReportQueue(),
 		validating{rules: newRules()},
 		warning{state: g.State},
 		auditing{auditor: g.Audit, logger: g.Logger},

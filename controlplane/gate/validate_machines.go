@@ -53,6 +53,9 @@ func addAgentRules(r rules) {
 		if n := len(m.GetEcho()); n > maxLifeToken {
 			c.fail("echo", "has %d bytes, up to %d are allowed", n, maxLifeToken)
 		}
+		if len(m.GetRevision()) > 0 && len(m.GetShares()) > 0 {
+			c.fail("revision", "takes the place of shares")
+		}
 		for _, s := range m.GetShares() {
 			c.id("shares.share_id", s.GetShareId())
 			c.id("shares.replica_id", s.GetReplicaId())

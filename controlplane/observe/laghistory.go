@@ -26,6 +26,8 @@ const (
 // unknown. Otherwise the lowest bit marks a lower bound, and the other bits are 1 + the lag in lagUnit.
 type lagPoint uint32
 
+const noLag lagPoint = 1 << 1
+
 func newLagPoint(o *tarnv1.ReplicaObservation) lagPoint {
 	if o.GetLag() == nil {
 		return 0
@@ -52,19 +54,19 @@ type LagHistory struct {
 	since    time.Time
 	used     int
 	interval time.Duration
-	// samples counts the calls of Record.
-	samples  uint64
 	replicas map[string]lagSeries
+	// moving has the replicas whose last lag was not zero.
+	moving map[string]struct{}
 }
 
 type lagSeries struct {
 	points *[lagPoints]lagPoint
-	// sample is the last sample that included the replica.
-	sample uint64
+	// idle means that the lag is zero until a sample says otherwise.
+	idle bool
 }
 
 func newLagHistory() *LagHistory {
-	return &LagHistory{interval: shortestInterval, replicas: map[string]lagSeries{}}
+	return &LagHistory{interval: shortestInterval, replicas: map[string]lagSeries{}, moving: map[string]struct{}{}}
 }
 
 // Lags returns the lag history of this leadership.
@@ -74,26 +76,55 @@ func (s *State) Lags() *LagHistory {
 	return s.lags
 }
 
-// Record adds a sample: the id of every replica with its observation at now, which may be nil. It
-// forgets the replicas that the sample leaves out. now must not go back.
+// Record adds a sample: ids of replicas with their observations at now, which may be nil. It may leave out a replica
+// whose lag is still zero. now must not go back.
 func (h *LagHistory) Record(now time.Time, sample iter.Seq2[string, *tarnv1.ReplicaObservation]) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	before := h.end()
 	h.advance(now)
-	h.samples++
+	h.moving = map[string]struct{}{}
 	for id, o := range sample {
-		series, point := h.replicas[id], newLagPoint(o)
-		if series.points == nil {
-			if point == 0 {
-				continue
-			}
-			series.points = new([lagPoints]lagPoint)
-		}
-		series.points[h.used-1] = max(series.points[h.used-1], point)
-		series.sample = h.samples
-		h.replicas[id] = series
+		h.add(id, newLagPoint(o))
 	}
-	maps.DeleteFunc(h.replicas, func(_ string, s lagSeries) bool { return s.sample != h.samples })
+	if h.end().Equal(before) {
+		return
+	}
+	for _, s := range h.replicas {
+		if s.idle {
+			s.points[h.used-1] = max(s.points[h.used-1], noLag)
+		}
+	}
+}
+
+// end returns when the last interval ends.
+func (h *LagHistory) end() time.Time { return h.since.Add(time.Duration(h.used) * h.interval) }
+
+func (h *LagHistory) add(id string, point lagPoint) {
+	points := h.replicas[id].points
+	if points == nil && point == 0 {
+		return
+	} else if points == nil {
+		points = new([lagPoints]lagPoint)
+	}
+	points[h.used-1] = max(points[h.used-1], point)
+	if h.replicas[id] = (lagSeries{points, point == noLag}); point > noLag {
+		h.moving[id] = struct{}{}
+	}
+}
+
+// Moving returns the replicas whose lag changes by time alone.
+func (h *LagHistory) Moving() map[string]struct{} {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return maps.Clone(h.moving)
+}
+
+// Forget drops the points of a deleted replica.
+func (h *LagHistory) Forget(id string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.replicas, id)
 }
 
 // advance makes the interval that contains now the last one.

@@ -2,6 +2,7 @@ package observe
 
 import (
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -44,6 +45,7 @@ func TestLagHistoryKeepsTheWorstAndTheGaps(t *testing.T) {
 			}
 		}
 	}
+	h.Forget("a")
 	h.Record(start.Add(100*time.Hour), maps.All(map[string]*tarnv1.ReplicaObservation{"never": nil}))
 	if len(h.replicas) != 0 {
 		t.Errorf("memory is kept for %d replicas that are deleted or never had a lag", len(h.replicas))
@@ -60,5 +62,16 @@ func TestLagPoint(t *testing.T) {
 				t.Errorf("%s, minimum %v: %v", lag, minimum, got)
 			}
 		}
+	}
+}
+
+func TestIdleCopyNeedsNoSamples(t *testing.T) {
+	t.Parallel()
+	h, start := newLagHistory(), time.Unix(1e9, 0)
+	for i, sample := range []map[string]*tarnv1.ReplicaObservation{{"a": {Lag: durationpb.New(0)}}, nil, nil, {"a": nil}, nil} {
+		h.Record(start.Add(time.Duration(i)*shortestInterval), maps.All(sample))
+	}
+	if got := h.replicas["a"].points[:h.used]; !slices.Equal(got, []lagPoint{noLag, noLag, noLag, 0, 0}) {
+		t.Errorf("want three points without lag, and then a gap: %v", got)
 	}
 }

@@ -41,6 +41,7 @@ func (s *State) note(id string, seen *ReplicaSeen) {
 		old, _ = s.replicas.tree.ReplaceOrInsert(replicaRow{id, seen})
 		s.news[id] = struct{}{}
 	}
+	s.unsampled[id] = struct{}{}
 	switch {
 	case old.seen != nil && seen != nil && old.seen.HostID == seen.HostID:
 		return
@@ -62,5 +63,14 @@ func (s *State) TakeNews() map[string]struct{} {
 	defer s.mu.Unlock()
 	news := s.news
 	s.news = map[string]struct{}{}
+	return news
+}
+
+// TakeUnsampled is TakeNews for the lag history. It includes the replicas that their hosts no longer name.
+func (s *State) TakeUnsampled() map[string]struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	news := s.unsampled
+	s.unsampled = map[string]struct{}{}
 	return news
 }

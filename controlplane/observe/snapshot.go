@@ -87,6 +87,12 @@ func (s *Snapshot) Heard(hostID string) bool {
 	return h != nil && s.Now.Sub(h.At) <= s.TTL
 }
 
+// Current reports whether a host has reported on all its replicas in time, give or take a second.
+func (s *Snapshot) Current(hostID string) bool {
+	h := s.Hosts[hostID]
+	return h != nil && s.Now.Sub(h.confirmed) <= min(s.ReportInterval+time.Second, s.TTL)
+}
+
 // LeaseExpired reports that wait has passed since a lease could last have been granted to the
 // host. It is false without a lease table.
 func (s *Snapshot) LeaseExpired(hostID string, wait time.Duration) bool {

@@ -39,20 +39,21 @@ type Config struct {
 type State struct {
 	cfg Config
 
-	mu       sync.Mutex
-	since    time.Time
-	hosts    map[string]*HostSeen
-	replicas replicaTable
-	onHost   map[string]map[string]struct{} // the ids in replicas, by the host that reported them
-	news     map[string]struct{}            // see TakeNews
-	began    map[moment]time.Time
-	pauses   pauses
-	stonith  map[string]StonithResult
-	asked    map[string]*asked // by id of the inquiry
-	others   map[string]time.Time
-	refused  map[string]*tarnv1.Host // by the identity of the agent
-	lags     *LagHistory
-	changed  chan struct{}
+	mu        sync.Mutex
+	since     time.Time
+	hosts     map[string]*HostSeen
+	replicas  replicaTable
+	onHost    map[string]map[string]struct{} // the ids in replicas, by the host that reported them
+	news      map[string]struct{}            // see TakeNews
+	unsampled map[string]struct{}            // see TakeUnsampled
+	began     map[moment]time.Time
+	pauses    pauses
+	stonith   map[string]StonithResult
+	asked     map[string]*asked // by id of the inquiry
+	others    map[string]time.Time
+	refused   map[string]*tarnv1.Host // by the identity of the agent
+	lags      *LagHistory
+	changed   chan struct{}
 }
 
 // HostSeen is the last report of a host. Treat it as immutable.
@@ -95,7 +96,7 @@ type HostSeen struct {
 	SentAt, CertificateEnds *timestamppb.Timestamp
 
 	sequence uint64
-	// confirmed is when the host last said that the replicas which it left out are unchanged.
+	// confirmed is when the host last named all its replicas, or said that the others are unchanged.
 	confirmed time.Time
 	// gap means that a report since the last full one has not arrived here. It may have gone to a deposed leader.
 	gap bool
@@ -148,7 +149,7 @@ func New(cfg Config) (*State, error) {
 func (s *State) reset(since time.Time) {
 	s.since = since
 	s.hosts = make(map[string]*HostSeen)
-	s.replicas, s.news = newReplicaTable(), map[string]struct{}{}
+	s.replicas, s.news, s.unsampled = newReplicaTable(), map[string]struct{}{}, map[string]struct{}{}
 	s.onHost = make(map[string]map[string]struct{})
 	s.began = make(map[moment]time.Time)
 	s.stonith = make(map[string]StonithResult)
@@ -238,7 +239,7 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 		h.gap = !req.GetFull() && (old.gap || h.sequence != old.sequence+1)
 		maps.Copy(h.Pools, old.Pools)
 	}
-	if h.Full && !h.gap && req.GetRestUnchanged() {
+	if req.GetFull() || h.Full && !h.gap && req.GetRestUnchanged() {
 		h.confirmed = now
 	}
 	for _, p := range req.GetPools() {

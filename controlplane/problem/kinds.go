@@ -36,7 +36,7 @@ const (
 // kinds lists all kinds, the most important first.
 var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, critical, "TarnNoLeader", "TarnNoLeader"},
-	{tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN, critical, AnyAlert, "Lost zone"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN, critical, "TarnZoneDown", "Lost zone"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, critical, "TarnUnknownReplicas", "TarnUnknownReplicas"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, critical, "TarnShareNotServed", "TarnShareNotServed"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED, critical, "TarnAutoFailoverBlocked", "TarnAutoFailoverBlocked"},

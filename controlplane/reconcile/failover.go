@@ -189,8 +189,10 @@ func (r *round) superviseAutoFailover(s *shareFacts) {
 	if !f.GetAutomatic() || raftfsm.IsMember(s.Share) {
 		return
 	}
-	r.say(s, shareResource(s), f.GetOpId(), r.lossOfOwner(s)+": the share fails over to replica "+f.GetTargetReplicaId()+
-		" by itself ("+f.GetConsent().GetReason()+").")
+	if !f.GetSealed() { // later it would only be repeated, when more failovers than a project has messages push it out
+		r.say(s, shareResource(s), f.GetOpId(), r.lossOfOwner(s)+": the share fails over to replica "+f.GetTargetReplicaId()+
+			" by itself ("+f.GetConsent().GetReason()+").")
+	}
 	target, ok := r.view.Replica(f.GetTargetReplicaId())
 	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && (!ok || r.obs.Missed(target.GetHostId())) {
 		r.proposeCancel(s, f.GetOpId())
@@ -203,8 +205,8 @@ func (r *round) say(s *shareFacts, about resource, key, text string) {
 	if !first {
 		return
 	}
-	for m := range r.view.MessagesOfProject(s.GetProjectId()) {
-		if m.GetResourceId() == about.id && m.GetRequestId() == key {
+	for m := range r.view.MessagesAbout(about.id) {
+		if m.GetRequestId() == key {
 			return
 		}
 	}

@@ -45,7 +45,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Interval is the pause between two rounds over all shares, which are needed because lags grow and
 	// hosts fall silent without an event. Rounds in between visit only changed shares. A large cluster
-	// pauses for longer while all its hosts report on time. Default 500 ms.
+	// pauses for longer, and visits the shares of late hosts meanwhile. Default 500 ms.
 	Interval time.Duration
 	// Measure is called after every round with the time that Step took; nil for none.
 	Measure func(took time.Duration, commands int)
@@ -58,9 +58,10 @@ type Loop struct {
 	cfg  Config
 	past memory
 	last lastRound
-	// swept is when the last round over all shares ended.
-	swept     time.Time
-	sweepTook time.Duration
+	// all is the last round over all shares, and late the last that had those of the late hosts.
+	all, late sweep
+	// pending is the most urgent work that rounds have left to the next one over all shares.
+	pending pendingWork
 }
 
 // NewLoop checks the configuration and starts nothing.
@@ -101,28 +102,10 @@ func (l *Loop) Run(ctx context.Context) error {
 		}
 		// A round is slow in a large cluster: spend at most a fifth of the time on planning.
 		_ = loop.Sleep(ctx, 4*thought)
-		passed := max(0, begun.Sub(l.swept)).Truncate(l.cfg.Interval)
-		await(ctx, view, heard, l.swept.Add(passed+l.cfg.Interval))
+		passed := max(0, begun.Sub(l.late.ended)).Truncate(l.cfg.Interval)
+		await(ctx, view, heard, l.late.ended.Add(passed+l.cfg.Interval))
 	}
 	return nil
-}
-
-// sweepShare limits rounds over all shares to 1/sweepShare of the time while all hosts report on time.
-// A replica that has changed triggers a round over its share anyway.
-const sweepShare = 500
-
-// sweepDue reports whether the next round has to visit all shares.
-func (l *Loop) sweepDue(view *raftfsm.View, observed *observe.Snapshot) bool {
-	since := observed.Now.Sub(l.swept)
-	if since < l.cfg.Interval {
-		return false
-	}
-	for h := range view.Hosts() {
-		if !l.cfg.Soft.Punctual(h.GetId(), observed.Now.Add(-overdue)) {
-			return true
-		}
-	}
-	return since >= min(sweepShare*l.sweepTook, observed.ReportInterval)
 }
 
 func (l *Loop) refused(ctx context.Context, err error) {
@@ -149,16 +132,23 @@ func (l *Loop) plan(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	observed := l.cfg.Soft.Snapshot(now, l.cfg.Leases)
 	observed.NoThirdVote = l.cfg.ThirdVote != nil && !l.cfg.ThirdVote(view)
 	r := &round{policy: l.cfg.Policy, view: view, obs: observed, now: now, ids: l.cfg.NewID}
-	if !l.sweepDue(view, observed) {
+	if !l.sweepDue(observed) {
 		r.news = l.last.news(view, reported)
 	}
+	withLate := r.news == nil || l.addLateShares(r)
 	commands := r.step()
 	l.last.note(r)
 	for _, f := range r.fenced {
 		l.cfg.Soft.Fenced(f, now)
 	}
+	if withLate {
+		l.late = sweep{time.Now(), time.Since(now)}
+	}
 	if r.news == nil {
-		l.swept, l.sweepTook = time.Now(), time.Since(now)
+		l.all, l.late.took, l.pending = l.late, 0, pendingNothing
+	}
+	if l.pending = max(l.pending, r.pending); len(commands) > 0 {
+		l.pending = max(l.pending, pendingTime) // one may be refused, or start a time limit
 	}
 	return commands
 }
@@ -186,11 +176,11 @@ func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Dura
 const proposalsAtOnce = 64
 
 // independent returns how many of the first commands may be applied in any order: at least one. New
-// replicas, automatic failovers and activations may, since none relies on another command of its round.
+// replicas and the steps of failovers may, since none relies on another command of its round.
 func independent(commands []*raftv1.Command) int {
 	commands = commands[:min(len(commands), proposalsAtOnce)]
 	n := slices.IndexFunc(commands, func(c *raftv1.Command) bool {
-		return c.GetCreateReplica() == nil && c.GetActivate() == nil && !c.GetPromoteReplica().GetAutomatic()
+		return c.GetCreateReplica() == nil && c.GetActivate() == nil && c.GetCommitSeal() == nil && c.GetCommitProof() == nil && !c.GetPromoteReplica().GetAutomatic()
 	})
 	if n < 0 {
 		return len(commands)

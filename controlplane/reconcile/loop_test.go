@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -171,24 +172,44 @@ func BenchmarkStep(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/20_000, "ns/replica")
 }
 
-// TestLargeClusterIsSweptOftenOnlyInTrouble: failovers wait for a round over all shares.
 func TestLargeClusterIsSweptOftenOnlyInTrouble(t *testing.T) {
 	w := two(t)
 	w.run(time.Second)
 	l, _ := newTestLoop(t, w)
-	expect := func(what string, since, took time.Duration, want bool) {
-		t.Helper()
-		l.swept, l.sweepTook = w.now.Add(-since), took
-		if got := l.sweepDue(w.fsm.View(), w.soft.Snapshot(w.now, w.leases)); got != want {
-			t.Errorf("%s: due is %t", what, got)
+	const small, large = time.Microsecond, 200 * time.Millisecond
+	for _, c := range []struct {
+		took, due time.Duration
+		pending   pendingWork
+	}{
+		{small, l.cfg.Interval, pendingNothing},
+		{large, time.Minute, pendingNothing},
+		{large / 10, w.soft.Snapshot(w.now, nil).ReportInterval, pendingTime},
+		{large, 4 * time.Second, pendingRepair},
+	} {
+		for since, want := range map[time.Duration]bool{c.due - time.Millisecond: false, c.due: true} {
+			l.all, l.pending = sweep{w.now.Add(-since), c.took}, c.pending
+			if got := l.sweepDue(w.soft.Snapshot(w.now, w.leases)); got != want {
+				t.Errorf("%+v, after %s: due is %t", c, since, got)
+			}
 		}
 	}
-	reports := w.soft.Snapshot(w.now, nil).ReportInterval
-	expect("small, before the interval", l.cfg.Interval/2, time.Microsecond, false)
-	expect("small", l.cfg.Interval, time.Microsecond, true)
-	expect("large", l.cfg.Interval, time.Second, false)
-	expect("large, after a report interval", reports, time.Second, true)
+}
+
+// Failovers do not wait for a round over all shares.
+func TestOnlyTheSharesOfALateHostAreSwept(t *testing.T) {
+	w := two(t)
+	w.addShare("elsewhere", "b", "readable", time.Minute)
+	w.run(time.Minute)
+	l, _ := newTestLoop(t, w)
+	expect := func(want map[string]bool) {
+		t.Helper()
+		r := &round{view: w.fsm.View(), obs: w.soft.Snapshot(w.now, w.leases), news: map[string]bool{}}
+		if l.late.ended = w.now.Add(-l.cfg.Interval); !l.addLateShares(r) || !maps.Equal(r.news, want) {
+			t.Errorf("the round visits %v, want %v", r.news, want)
+		}
+	}
+	expect(nil)
 	w.hosts["a"].cut = true
-	w.run(reports + 2*overdue)
-	expect("large, with a host that is late", l.cfg.Interval, time.Second, true)
+	w.run(w.soft.Snapshot(w.now, nil).ReportInterval + 2*overdue)
+	expect(map[string]bool{"s": true})
 }

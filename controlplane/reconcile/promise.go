@@ -259,7 +259,7 @@ func (r *round) stepPlacements() {
 	for _, l := range r.layouts {
 		for _, s := range l.plan() {
 			if s.isRepair() {
-				repairs = append(repairs, l)
+				repairs, r.pending = append(repairs, l), pendingRepair
 			} else {
 				l.take(s)
 			}

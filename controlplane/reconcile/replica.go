@@ -251,6 +251,9 @@ func (r *round) staysInSync(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.R
 	limit := rpo + syncHysteresis(rpo)
 	seen := s.heard(rep.GetId())
 	lag, known := r.obs.Lag(seen)
+	if report.GetLag() == nil {
+		r.pending = max(r.pending, pendingTime)
+	}
 	switch {
 	case report == nil && known:
 		return lag <= limit

@@ -89,8 +89,9 @@ type round struct {
 	// news is the set of shares to visit; nil means all.
 	news map[string]bool
 
-	batch *raftv1.Transitions
-	rest  []*raftv1.Command
+	pending pendingWork
+	batch   *raftv1.Transitions
+	rest    []*raftv1.Command
 	// unused is an empty transition to be filled in next.
 	unused *raftv1.ReplicaTransition
 	// stale holds the head checkpoints that could be written; due is true if one of them must be.

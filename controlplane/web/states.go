@@ -81,6 +81,8 @@ type replicaRow struct {
 	// of the RPO.
 	Lag  string
 	Late int
+	// Reason is the word for the reason of a copy that is behind.
+	Reason string
 	// Writes is set if the replica's host reports that it takes writes.
 	Writes bool
 }
@@ -161,6 +163,8 @@ func (v *visit) replicaRow(s *shareRow, r *tarnv1.Replica) *replicaRow {
 	}
 	if row.State = markOf(share.Rate(rated)); v.Stale {
 		row.State = v.mark(neutral, rated.Word())
+	} else {
+		row.Reason = display.Enum(r.GetObserved().GetLagReason())
 	}
 	return row
 }

@@ -271,12 +271,15 @@ func (c *control) apply(state, cmd uint16) uint16 {
 	if err := f.Restore(io.NopCloser(bytes.NewReader(c.states.get(state).data))); err != nil {
 		panic(err)
 	}
-	was := c.states.get(state)
+	was, before := c.states.get(state), f.View()
 	for _, forged := range c.rules.forge(was, c.commands.get(cmd)) {
 		applyTo(f, forged)
 	}
 	first := applyTo(f, c.commands.get(cmd))
 	next := c.state(f.View())
+	if err := c.rules.shortRenewalsAgree(before, f.View()); err != nil {
+		c.breaks("%v, after %v", err, c.commands.get(cmd))
+	}
 	second := applyTo(f, c.commands.get(cmd))
 	c.judge(was, c.states.get(next), c.commands.get(cmd))
 	if again := c.state(f.View()); again != next || first.Err == nil && second.Err != nil {

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,7 +41,7 @@ func exploreGroup(scope groupScope, r *rules) (worlds, moved int, err error) {
 	seen, queue := map[groupWorld]origin{first: {}}, []groupWorld{first}
 	for ; len(queue) > 0; queue = queue[1:] {
 		w := queue[0]
-		if err := m.lawful(w); err != nil {
+		if err := cmp.Or(m.broken, m.lawful(w)); err != nil {
 			var way []string
 			for ; w != first; w = seen[w].from {
 				way = slices.Insert(way, 0, seen[w].deed)

@@ -2,6 +2,7 @@ package model
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"time"
@@ -47,6 +48,7 @@ type groupMachine struct {
 	assigned map[[3]int]*tarnv1.Assignment
 	planned  map[groupWorld][]uint16
 	applied  map[string]uint16
+	broken   error // the first law that a command broke
 }
 
 func newGroupMachine(scope groupScope, r *rules) *groupMachine {
@@ -133,7 +135,9 @@ func (m *groupMachine) apply(state uint16, cmd *raftv1.Command) uint16 {
 		if _, err := m.states.get(state).WriteTo(&data); err != nil || f.Restore(io.NopCloser(&data)) != nil {
 			panic("the state cannot be copied")
 		}
+		before := f.View()
 		applyTo(f, cmd)
+		m.broken = cmp.Or(m.broken, m.rules.shortRenewalsAgree(before, f.View()))
 		m.applied[string(key)] = m.state(f.View())
 	}
 	return m.applied[string(key)]

@@ -1,12 +1,16 @@
 package model
 
 import (
+	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/lease"
+	"tarn/controlplane/assignment"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // leases is the way of a request for a lease and of its answer.
@@ -182,4 +186,21 @@ func (t timer) aged(lags bool) timer {
 		t.age++
 	}
 	return t
+}
+
+// shortRenewalsAgree holds each step of the log to the law that a short renewal grants what a full one would. A revision
+// never returns, so that covers any number of steps. A short renewal is then a full one, or a request that is lost.
+func (r *rules) shortRenewalsAgree(before, after *raftfsm.View) error {
+	for rep := range before.Replicas() {
+		share, _ := before.Share(rep.GetShareId())
+		host, asked := rep.GetHostId(), []*tarnv1.LeaseShare{{ShareId: share.GetId(), ReplicaId: rep.GetId(), Epoch: share.GetFencing().GetEpoch()}}
+		had, _ := assignment.Entitled(before, host, asked)
+		if len(had) == 0 || !r.unchanged(after, host, assignment.Revision(before, host, had)) {
+			continue
+		}
+		if has, _ := assignment.Entitled(after, host, asked); len(has) == 0 || !proto.Equal(had[0], has[0]) {
+			return fmt.Errorf("I14 ShortRenewal: it grants %v, and a full one %v", had, has)
+		}
+	}
+	return nil
 }

@@ -57,6 +57,9 @@ func leaseMutants() []mutant {
 		{name: "the worker does not ask for its lease", law: "I1", scope: forcedOnce, change: func(r *rules) {
 			r.step = ignoreLease
 		}},
+		{name: "a short renewal is granted for any revision", law: "I14", scope: forcedOnce, change: func(r *rules) {
+			r.unchanged = func(*raftfsm.View, string, []byte) bool { return true }
+		}},
 		{name: "renewals continue in FENCING", law: "I1", scope: forcedOnce, change: func(r *rules) { r.entitled = inFencing(true) }},
 		{name: "renewals continue in FENCING until a proof is committed", law: "I1", scope: func(o *options) { forcedOnce(o); o.plans = true }, change: func(r *rules) {
 			r.entitled = inFencing(false)

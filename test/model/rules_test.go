@@ -30,6 +30,8 @@ type rules struct {
 	judge func(a lease.Asked, answer *tarnv1.RenewLeaseResponse) ([]lease.Share, time.Duration, error)
 	// entitled is assignment.Entitled.
 	entitled func(view *raftfsm.View, host string, shares []*tarnv1.LeaseShare) (granted, revoked []*tarnv1.LeaseShare)
+	// unchanged is assignment.Unchanged.
+	unchanged func(view *raftfsm.View, host string, revision []byte) bool
 	// step is the worker's.
 	step func(replicate.Stepper) replicate.Action
 	// acked is when the worker's side of a promotion is done.
@@ -68,6 +70,7 @@ func theProduct() *rules {
 		sent:      func(a lease.Asked, _ time.Duration) lease.Asked { return a },
 		judge:     lease.Asked.Judge,
 		entitled:  assignment.Entitled,
+		unchanged: assignment.Unchanged,
 		step:      func(s replicate.Stepper) replicate.Action { return s.Next(nil) },
 		acked:     replicate.Stepper.Done,
 		harmless:  replicate.Harmless,

@@ -69,6 +69,9 @@ func (c cluster) useDefaultTimes(n dev.Node) {
 	lease := map[string]time.Duration{"duration": stretched(10), "renew": renewEvery(), "margin": leaseMargin()}
 	if n.Kind == dev.Control {
 		delete(cfg, "raft")
+		if *maxShares > 0 && *earlier == "" {
+			cfg["metrics"] = map[string]int{"max_shares": *maxShares}
+		}
 		lease["wait"], cfg["hosts"] = leaseWait(), map[string]time.Duration{"ttl": stretched(10), "report_interval": reportEvery()}
 	}
 	cfg["lease"] = lease
@@ -108,7 +111,7 @@ func (c cluster) status() *tarnv1.ClusterStatus {
 }
 
 func (c cluster) await(goal string, reached func(*tarnv1.ClusterStatus) bool) {
-	for end := time.Now().Add(*patience); pause(c.b.Context(), 3*time.Second, nil); {
+	for end := time.Now().Add(*patience); pause(c.b.Context(), 10*time.Second, nil); {
 		if s := c.status(); reached(s) {
 			return
 		} else if time.Now().After(end) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"path/filepath"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -33,6 +34,8 @@ type fleet struct {
 	begun *timestamppb.Timestamp
 	// writing is true while one share in twenty is written.
 	writing atomic.Bool
+	// filling is true while the shares are created. The hosts then follow in batches, to save time.
+	filling atomic.Bool
 
 	mu     sync.Mutex
 	owners map[string]*host // by share
@@ -43,6 +46,7 @@ type fleet struct {
 }
 
 func newFleet(b *testing.B) *fleet {
+	debug.SetGCPercent(400) // the simulation shares the cores with the nodes
 	f := &fleet{cluster: newCluster(b, dev.Options{}), owners: map[string]*host{}, begun: timestamppb.Now()}
 	for _, n := range f.Nodes() {
 		if n.Kind == dev.Control {
@@ -69,7 +73,9 @@ func (f *fleet) addHosts(n int) {
 	var running sync.WaitGroup
 	f.b.Cleanup(running.Wait)
 	f.hosts = make([]*host, n)
+	turns := time.Tick(25 * time.Millisecond) // faster handshakes saturate two cores
 	f.each(n, func(ctx context.Context, i int) error {
+		<-turns
 		h, err := f.newHost(ctx, i)
 		if err == nil {
 			ctx, h.stop = context.WithCancel(f.b.Context())
@@ -85,11 +91,18 @@ func (f *fleet) addHosts(n int) {
 func (f *fleet) addShares(n int) {
 	ctx := f.b.Context()
 	f.liftQuotas()
+	f.filling.Store(true)
+	defer f.filling.Store(false)
 	kind, err := f.api.ShareTypes.CreateShareType(ctx, &tarnv1.CreateShareTypeRequest{Name: "twice", ExtraSpecs: map[string]string{
 		"driver_handles_share_servers": "false", "replication_type": "readable", "tarn:replicas": "2", "tarn:auto_failover": "5m",
 	}})
 	f.must(err)
 	f.each(n, func(ctx context.Context, i int) error {
+		if i > 0 && i%5000 == 0 {
+			fmt.Println(" ", i, "shares after", time.Since(f.begun.AsTime()).Round(time.Second))
+		}
+		ctx, cancel := context.WithTimeout(ctx, *patience)
+		defer cancel()
 		_, err := f.api.Shares.CreateShare(ctx, &tarnv1.CreateShareRequest{Name: fmt.Sprint("share", i), SizeGib: 1, ShareType: kind.GetId()})
 		return err
 	})

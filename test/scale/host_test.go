@@ -14,8 +14,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/assigned"
+	"tarn/agent/lease"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -42,9 +44,11 @@ type host struct {
 	stop        context.CancelFunc
 	// news wakes the reports, and wants the renewals.
 	news, wants chan struct{}
+	last        lease.LastGrant
 
 	mu       sync.Mutex
 	assigned assigned.Set
+	active   []*tarnv1.LeaseShare // the result of wanted, until the assignments change
 	changed  map[string]bool
 	granted  map[string]uint64 // the epochs of the leases, by replica
 	heads    map[string]uint64 // as last reported, by replica
@@ -95,10 +99,9 @@ func (h *host) Run(ctx context.Context) {
 	h.api.Close()
 }
 
-func wake(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+func (h *host) wake(c chan<- struct{}) {
+	if !h.fleet.filling.Load() {
+		loop.Wake(c)
 	}
 }
 
@@ -122,33 +125,45 @@ func (h *host) poll(ctx context.Context) {
 		} else if !resp.GetUnchanged() {
 			h.follow(resp)
 		}
+		if h.fleet.filling.Load() {
+			pause(ctx, 10*time.Second+rand.N(10*time.Second), nil)
+		}
 	}
 }
 
 func (h *host) follow(resp *tarnv1.AssignmentsResponse) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.last.Forget()
+	h.active = nil
 	change, err := h.assigned.Take(resp)
 	if err != nil {
 		h.fleet.b.Error(err)
 	}
 	for _, a := range change.After {
 		if h.changed[a.GetReplicaId()] = true; a.GetRole() == tarnv1.Role_ROLE_ACTIVE && h.granted[a.GetReplicaId()] != a.GetEpoch() {
-			wake(h.wants)
+			h.wake(h.wants)
 		}
 	}
-	wake(h.news)
+	h.wake(h.news)
 }
 
 func (h *host) renew(ctx context.Context) {
 	req := &tarnv1.RenewLeaseRequest{HostId: h.id, SessionId: h.session}
 	for sent := time.Now().Add(-rand.N(renewEvery())); pause(ctx, time.Until(sent.Add(renewEvery())), h.wants); {
+		if h.fleet.filling.Load() { // it has not polled, and its assignments have changed
+			h.last.Forget()
+		}
 		req.Nonce++
 		req.Shares, sent = h.wanted(), time.Now()
 		limited, cancel := context.WithTimeout(ctx, 2*renewEvery())
-		resp, err := h.api.Agent.RenewLease(limited, req)
-		if cancel(); err == nil {
-			req.Echo = resp.GetToken()
+		resp, again, err := h.last.Renew(limited, h.api.Agent, req)
+		if cancel(); err != nil {
+			continue
+		}
+		if req.Echo = resp.GetToken(); again {
+			loop.Wake(h.wants)
+		} else {
 			h.take(resp, sent)
 		}
 	}
@@ -157,11 +172,15 @@ func (h *host) renew(ctx context.Context) {
 func (h *host) wanted() (shares []*tarnv1.LeaseShare) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if h.active != nil {
+		return h.active
+	}
 	for _, a := range h.assigned.All() {
 		if a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 			shares = append(shares, &tarnv1.LeaseShare{ShareId: a.GetShareId(), ReplicaId: a.GetReplicaId(), Epoch: a.GetEpoch()})
 		}
 	}
+	h.active = shares
 	return shares
 }
 
@@ -176,7 +195,7 @@ func (h *host) take(resp *tarnv1.RenewLeaseResponse, sent time.Time) {
 		if h.granted[s.GetReplicaId()] != s.GetEpoch() {
 			h.granted[s.GetReplicaId()], h.changed[s.GetReplicaId()] = s.GetEpoch(), true
 			h.fleet.serves(s.GetShareId(), h)
-			wake(h.news)
+			h.wake(h.news)
 		}
 	}
 }
@@ -195,7 +214,7 @@ func (h *host) report(ctx context.Context) {
 		resp, err := h.api.Agent.Report(limited, req)
 		switch cancel(); {
 		case err != nil:
-			due, confirms = time.Now().Add(time.Second), 0
+			due, confirms = time.Now().Add(time.Second/2+rand.N(time.Second)), 0
 		case resp.GetWantFull():
 			due, confirms = time.Now(), 0
 		case req.GetFull() && resp.GetTakesUnchanged():
@@ -215,6 +234,9 @@ func (h *host) compose(sequence uint64, full, confirms bool) *tarnv1.ReportReque
 	}
 	if full || confirms {
 		req.Pools = []*tarnv1.PoolReport{{Name: "tank", TotalCapacityGib: 10_000, FreeCapacityGib: 10_000 - float64(h.assigned.Len()), Health: "ONLINE"}}
+	}
+	if !full && len(h.changed) == 0 && !h.fleet.writing.Load() {
+		return req
 	}
 	for _, a := range h.assigned.All() {
 		if head, _ := h.fleet.head(a.GetShareId()); full || h.changed[a.GetReplicaId()] || head != h.heads[a.GetReplicaId()] {

@@ -21,14 +21,15 @@ import (
 )
 
 var (
-	binary   = flag.String("tarn", "../../bin/tarn", "the program that the nodes run")
-	hosts    = flag.Int("hosts", 1000, "number of hosts")
-	replicas = flag.Int("replicas", 20_000, "number of replicas, two for each share")
-	deaths   = flag.Bool("deaths", true, "let one zone of three die at the end")
-	stretch  = flag.Int("stretch", 1, "factor for the times of leases and reports, to fit a larger cluster on few cores")
-	rest     = flag.Duration("rest", time.Minute, "how long the cluster is watched at rest")
-	patience = flag.Duration("patience", 20*time.Minute, "time limit of each step")
-	profiles = flag.String("profiles", "", "directory for processor and heap profiles of the nodes in each step")
+	binary    = flag.String("tarn", "../../bin/tarn", "the program that the nodes run")
+	hosts     = flag.Int("hosts", 1000, "number of hosts")
+	replicas  = flag.Int("replicas", 20_000, "number of replicas, two for each share")
+	deaths    = flag.Bool("deaths", true, "let one zone of three die at the end")
+	maxShares = flag.Int("max-shares", 2000, "metrics.max_shares of the nodes; 0 leaves it out")
+	stretch   = flag.Int("stretch", 1, "factor for the times of leases and reports, to fit a larger cluster on few cores")
+	rest      = flag.Duration("rest", time.Minute, "how long the cluster is watched at rest")
+	patience  = flag.Duration("patience", 20*time.Minute, "time limit of each step")
+	profiles  = flag.String("profiles", "", "directory for processor and heap profiles of the nodes in each step")
 )
 
 // BenchmarkFleet fills a cluster, and measures it at rest, in a change of leader, and while hosts die.
@@ -36,12 +37,12 @@ func BenchmarkFleet(b *testing.B) {
 	f := newFleet(b)
 	f.step("hosts", func() { f.addHosts(*hosts) })
 	f.step("fill", func() { f.addShares(*replicas / 2) })
+	pause(b.Context(), 20*time.Second, nil) // until all hosts have polled
 	f.step("rest", func() { f.load("") })
 	f.step("ask", f.ask)
 	f.step("scrape", f.scrape)
 	f.writing.Store(true)
 	f.step("writes", func() { f.load("written-") })
-	f.writing.Store(false)
 	f.step("election", f.replaceLeader)
 	if *deaths {
 		f.step("deaths", f.loseZone)

@@ -59,6 +59,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Writable", func(r *tarnv1.Replica) string { return boolText(r.GetObserved().GetWritable()) }},
 		{"Lag", display.Lag},
 		{"Behind", behindText},
+		{"Why behind", display.LagReason},
 		{"Transfer", func(r *tarnv1.Replica) string { return transferText(r.GetObserved().GetTransfer()) }},
 		{"Used", func(r *tarnv1.Replica) string { return bytesText(r.GetObserved().GetUsedBytes()) }},
 		{"Head", headText},

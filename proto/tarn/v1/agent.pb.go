@@ -3318,8 +3318,10 @@ type ReplicaReport struct {
 	// also means that each dataset below it is a member or is excluded.
 	Rejoined bool `protobuf:"varint,440,opt,name=rejoined,proto3" json:"rejoined,omitempty"`
 	// The GUID of its dataset, and whether ZFS names that as damaged. Older agents do not say.
-	DatasetGuid   uint64 `protobuf:"fixed64,450,opt,name=dataset_guid,json=datasetGuid,proto3" json:"dataset_guid,omitempty"`
-	Damaged       bool   `protobuf:"varint,451,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	DatasetGuid uint64 `protobuf:"fixed64,450,opt,name=dataset_guid,json=datasetGuid,proto3" json:"dataset_guid,omitempty"`
+	Damaged     bool   `protobuf:"varint,451,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	// The hours of a replica that may be away allow no transfer now.
+	OutsideHours  bool `protobuf:"varint,460,opt,name=outside_hours,json=outsideHours,proto3" json:"outside_hours,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3658,6 +3660,13 @@ func (x *ReplicaReport) GetDatasetGuid() uint64 {
 func (x *ReplicaReport) GetDamaged() bool {
 	if x != nil {
 		return x.Damaged
+	}
+	return false
+}
+
+func (x *ReplicaReport) GetOutsideHours() bool {
+	if x != nil {
+		return x.OutsideHours
 	}
 	return false
 }
@@ -4254,7 +4263,11 @@ type RenewLeaseRequest struct {
 	Shares []*LeaseShare `protobuf:"bytes,4,rep,name=shares,proto3" json:"shares,omitempty"`
 	// The token of the last response that arrived in this session, from any leader. Empty before the
 	// first response, and from older agents that do not know tokens.
-	Echo          []byte `protobuf:"bytes,5,opt,name=echo,proto3" json:"echo,omitempty"`
+	Echo []byte `protobuf:"bytes,5,opt,name=echo,proto3" json:"echo,omitempty"`
+	// A short renewal has the revision of an earlier response in place of shares. It asks for the same grants again.
+	Revision []byte `protobuf:"bytes,460,opt,name=revision,proto3" json:"revision,omitempty"`
+	// With revision: the number of those grants, for the leader's metrics.
+	ShareCount    uint32 `protobuf:"varint,461,opt,name=share_count,json=shareCount,proto3" json:"share_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4322,6 +4335,20 @@ func (x *RenewLeaseRequest) GetEcho() []byte {
 		return x.Echo
 	}
 	return nil
+}
+
+func (x *RenewLeaseRequest) GetRevision() []byte {
+	if x != nil {
+		return x.Revision
+	}
+	return nil
+}
+
+func (x *RenewLeaseRequest) GetShareCount() uint32 {
+	if x != nil {
+		return x.ShareCount
+	}
+	return 0
 }
 
 type LeaseShare struct {
@@ -4417,7 +4444,11 @@ type RenewLeaseResponse struct {
 	// now or later.
 	AnotherLife bool `protobuf:"varint,6,opt,name=another_life,json=anotherLife,proto3" json:"another_life,omitempty"`
 	// The leader's additional wait after a lease has expired by every clock.
-	Grace         *durationpb.Duration `protobuf:"bytes,200,opt,name=grace,proto3" json:"grace,omitempty"`
+	Grace *durationpb.Duration `protobuf:"bytes,200,opt,name=grace,proto3" json:"grace,omitempty"`
+	// Identifies the host's assignments, by which all shares were granted. Empty if a short renewal is not possible.
+	Revision []byte `protobuf:"bytes,460,opt,name=revision,proto3" json:"revision,omitempty"`
+	// A short renewal is granted. Otherwise it has got nothing, and the agent has to name its shares.
+	Unchanged     bool `protobuf:"varint,461,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4499,6 +4530,20 @@ func (x *RenewLeaseResponse) GetGrace() *durationpb.Duration {
 		return x.Grace
 	}
 	return nil
+}
+
+func (x *RenewLeaseResponse) GetRevision() []byte {
+	if x != nil {
+		return x.Revision
+	}
+	return nil
+}
+
+func (x *RenewLeaseResponse) GetUnchanged() bool {
+	if x != nil {
+		return x.Unchanged
+	}
+	return false
 }
 
 // Endpoint is an IP address that has its own NFS server.
@@ -5377,7 +5422,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xc2\x0e\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xe8\x0e\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -5430,7 +5475,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x10key_file_missing\x18\xe9\x02 \x01(\bR\x0ekeyFileMissing\x12\x1b\n" +
 	"\brejoined\x18\xb8\x03 \x01(\bR\brejoined\x12\"\n" +
 	"\fdataset_guid\x18\xc2\x03 \x01(\x06R\vdatasetGuid\x12\x19\n" +
-	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\"\xe4\x01\n" +
+	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\x12$\n" +
+	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
@@ -5478,14 +5524,17 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\thead_guid\x18\x03 \x01(\x06R\bheadGuid\x12B\n" +
-	"\x0fhead_created_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rheadCreatedAt\"\xa2\x01\n" +
+	"\x0fhead_created_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rheadCreatedAt\"\xe1\x01\n" +
 	"\x11RenewLeaseRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x02 \x01(\tR\tsessionId\x12\x14\n" +
 	"\x05nonce\x18\x03 \x01(\x04R\x05nonce\x12+\n" +
 	"\x06shares\x18\x04 \x03(\v2\x13.tarn.v1.LeaseShareR\x06shares\x12\x12\n" +
-	"\x04echo\x18\x05 \x01(\fR\x04echo\"\x9f\x01\n" +
+	"\x04echo\x18\x05 \x01(\fR\x04echo\x12\x1b\n" +
+	"\brevision\x18\xcc\x03 \x01(\fR\brevision\x12 \n" +
+	"\vshare_count\x18\xcd\x03 \x01(\rR\n" +
+	"shareCount\"\x9f\x01\n" +
 	"\n" +
 	"LeaseShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
@@ -5493,7 +5542,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"replica_id\x18\x02 \x01(\tR\treplicaId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\bstanding\x18\xf0\x01 \x01(\bR\bstanding\x12$\n" +
-	"\rends_standing\x18\xf1\x01 \x01(\x04R\fendsStanding\"\xaa\x02\n" +
+	"\rends_standing\x18\xf1\x01 \x01(\x04R\fendsStanding\"\xe6\x02\n" +
 	"\x12RenewLeaseResponse\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12-\n" +
 	"\agranted\x18\x02 \x03(\v2\x13.tarn.v1.LeaseShareR\agranted\x12-\n" +
@@ -5501,7 +5550,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12\x14\n" +
 	"\x05token\x18\x05 \x01(\fR\x05token\x12!\n" +
 	"\fanother_life\x18\x06 \x01(\bR\vanotherLife\x120\n" +
-	"\x05grace\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\x05grace\"\xec\x01\n" +
+	"\x05grace\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\x05grace\x12\x1b\n" +
+	"\brevision\x18\xcc\x03 \x01(\fR\brevision\x12\x1d\n" +
+	"\tunchanged\x18\xcd\x03 \x01(\bR\tunchanged\"\xec\x01\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +

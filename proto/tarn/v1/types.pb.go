@@ -1956,6 +1956,98 @@ func (DataErrors) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
+// LagReason says why a copy is behind. If several apply, the first counts.
+type LagReason int32
+
+const (
+	LagReason_LAG_REASON_UNSPECIFIED LagReason = 0
+	// The copy's host does not report.
+	LagReason_LAG_REASON_HOST_DOWN LagReason = 1
+	// The active replica's host does not report.
+	LagReason_LAG_REASON_SOURCE_DOWN LagReason = 2
+	// The copy's pool is exported, suspended or gone.
+	LagReason_LAG_REASON_POOL_UNAVAILABLE LagReason = 3
+	// The copy's pool, or a quota in it, has no room.
+	LagReason_LAG_REASON_POOL_FULL LagReason = 4
+	// Both hosts report, and the copy's cannot reach the other.
+	LagReason_LAG_REASON_SOURCE_UNREACHABLE LagReason = 5
+	// The copy reports another error.
+	LagReason_LAG_REASON_FAILING LagReason = 6
+	// The copy's hours allow no transfer now.
+	LagReason_LAG_REASON_OUTSIDE_HOURS LagReason = 7
+	// The copy has never been complete.
+	LagReason_LAG_REASON_FIRST_TRANSFER LagReason = 8
+	// The copy receives as fast as its rate limit allows.
+	LagReason_LAG_REASON_RATE_LIMIT LagReason = 9
+	// The copy receives, and more was written than the line and the disks have carried.
+	LagReason_LAG_REASON_SLOW_LINE LagReason = 10
+	// The active replica reports an error.
+	LagReason_LAG_REASON_SOURCE_FAILING LagReason = 11
+	// Nothing is known to be in the way: the copy waits for its next transfer, or is being healed.
+	LagReason_LAG_REASON_CATCHING_UP LagReason = 12
+)
+
+// Enum value maps for LagReason.
+var (
+	LagReason_name = map[int32]string{
+		0:  "LAG_REASON_UNSPECIFIED",
+		1:  "LAG_REASON_HOST_DOWN",
+		2:  "LAG_REASON_SOURCE_DOWN",
+		3:  "LAG_REASON_POOL_UNAVAILABLE",
+		4:  "LAG_REASON_POOL_FULL",
+		5:  "LAG_REASON_SOURCE_UNREACHABLE",
+		6:  "LAG_REASON_FAILING",
+		7:  "LAG_REASON_OUTSIDE_HOURS",
+		8:  "LAG_REASON_FIRST_TRANSFER",
+		9:  "LAG_REASON_RATE_LIMIT",
+		10: "LAG_REASON_SLOW_LINE",
+		11: "LAG_REASON_SOURCE_FAILING",
+		12: "LAG_REASON_CATCHING_UP",
+	}
+	LagReason_value = map[string]int32{
+		"LAG_REASON_UNSPECIFIED":        0,
+		"LAG_REASON_HOST_DOWN":          1,
+		"LAG_REASON_SOURCE_DOWN":        2,
+		"LAG_REASON_POOL_UNAVAILABLE":   3,
+		"LAG_REASON_POOL_FULL":          4,
+		"LAG_REASON_SOURCE_UNREACHABLE": 5,
+		"LAG_REASON_FAILING":            6,
+		"LAG_REASON_OUTSIDE_HOURS":      7,
+		"LAG_REASON_FIRST_TRANSFER":     8,
+		"LAG_REASON_RATE_LIMIT":         9,
+		"LAG_REASON_SLOW_LINE":          10,
+		"LAG_REASON_SOURCE_FAILING":     11,
+		"LAG_REASON_CATCHING_UP":        12,
+	}
+)
+
+func (x LagReason) Enum() *LagReason {
+	p := new(LagReason)
+	*p = x
+	return p
+}
+
+func (x LagReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LagReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[30].Descriptor()
+}
+
+func (LagReason) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[30]
+}
+
+func (x LagReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LagReason.Descriptor instead.
+func (LagReason) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+}
+
 // ShareType is a named set of extra specs that the scheduler and the share follow.
 type ShareType struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5209,7 +5301,9 @@ type ReplicaObservation struct {
 	// The key was loaded in another way, and key_file does not exist. A revert needs that file.
 	KeyFileMissing bool `protobuf:"varint,360,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
 	// For the active replica of a group, and only for operators: TreeSurvey.left_out.
-	LeftOut       []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	LeftOut []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	// Set for a copy that is beyond its RPO, or not in sync.
+	LagReason     LagReason `protobuf:"varint,460,opt,name=lag_reason,json=lagReason,proto3,enum=tarn.v1.LagReason" json:"lag_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5405,6 +5499,13 @@ func (x *ReplicaObservation) GetLeftOut() []*LeftOutDataset {
 	return nil
 }
 
+func (x *ReplicaObservation) GetLagReason() LagReason {
+	if x != nil {
+		return x.LagReason
+	}
+	return LagReason_LAG_REASON_UNSPECIFIED
+}
+
 // TransferProgress describes one running stream.
 type TransferProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5418,8 +5519,10 @@ type TransferProgress struct {
 	BytesPerSecond float64              `protobuf:"fixed64,6,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	Eta            *durationpb.Duration `protobuf:"bytes,7,opt,name=eta,proto3" json:"eta,omitempty"`
 	Elapsed        *durationpb.Duration `protobuf:"bytes,8,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The limit of the share, replica or host that applies, in bytes per second. 0 means none, or an older agent.
+	RateLimit     int64 `protobuf:"varint,460,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TransferProgress) Reset() {
@@ -5506,6 +5609,13 @@ func (x *TransferProgress) GetElapsed() *durationpb.Duration {
 		return x.Elapsed
 	}
 	return nil
+}
+
+func (x *TransferProgress) GetRateLimit() int64 {
+	if x != nil {
+		return x.RateLimit
+	}
+	return 0
 }
 
 type ReplicaError struct {
@@ -11706,7 +11816,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xdc\a\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\x90\b\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -11737,7 +11847,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"hostSilent\x12\"\n" +
 	"\fworst_member\x18\xca\x02 \x01(\tR\vworstMember\x12)\n" +
 	"\x10key_file_missing\x18\xe8\x02 \x01(\bR\x0ekeyFileMissing\x123\n" +
-	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\"\xae\x02\n" +
+	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x122\n" +
+	"\n" +
+	"lag_reason\x18\xcc\x03 \x01(\x0e2\x12.tarn.v1.LagReasonR\tlagReason\"\xce\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tfrom_guid\x18\x02 \x01(\x06R\bfromGuid\x12\x17\n" +
@@ -11747,7 +11859,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"done_bytes\x18\x05 \x01(\x03R\tdoneBytes\x12(\n" +
 	"\x10bytes_per_second\x18\x06 \x01(\x01R\x0ebytesPerSecond\x12+\n" +
 	"\x03eta\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03eta\x123\n" +
-	"\aelapsed\x18\b \x01(\v2\x19.google.protobuf.DurationR\aelapsed\"\xcd\x01\n" +
+	"\aelapsed\x18\b \x01(\v2\x19.google.protobuf.DurationR\aelapsed\x12\x1e\n" +
+	"\n" +
+	"rate_limit\x18\xcc\x03 \x01(\x03R\trateLimit\"\xcd\x01\n" +
 	"\fReplicaError\x12-\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x19.tarn.v1.ReplicaErrorCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x120\n" +
@@ -12613,7 +12727,22 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x17DATA_ERRORS_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11DATA_ERRORS_ASIDE\x10\x01\x12\x15\n" +
 	"\x11DATA_ERRORS_NAMED\x10\x02\x12\x17\n" +
-	"\x13DATA_ERRORS_UNNAMED\x10\x03B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x13DATA_ERRORS_UNNAMED\x10\x03*\x80\x03\n" +
+	"\tLagReason\x12\x1a\n" +
+	"\x16LAG_REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14LAG_REASON_HOST_DOWN\x10\x01\x12\x1a\n" +
+	"\x16LAG_REASON_SOURCE_DOWN\x10\x02\x12\x1f\n" +
+	"\x1bLAG_REASON_POOL_UNAVAILABLE\x10\x03\x12\x18\n" +
+	"\x14LAG_REASON_POOL_FULL\x10\x04\x12!\n" +
+	"\x1dLAG_REASON_SOURCE_UNREACHABLE\x10\x05\x12\x16\n" +
+	"\x12LAG_REASON_FAILING\x10\x06\x12\x1c\n" +
+	"\x18LAG_REASON_OUTSIDE_HOURS\x10\a\x12\x1d\n" +
+	"\x19LAG_REASON_FIRST_TRANSFER\x10\b\x12\x19\n" +
+	"\x15LAG_REASON_RATE_LIMIT\x10\t\x12\x18\n" +
+	"\x14LAG_REASON_SLOW_LINE\x10\n" +
+	"\x12\x1d\n" +
+	"\x19LAG_REASON_SOURCE_FAILING\x10\v\x12\x1a\n" +
+	"\x16LAG_REASON_CATCHING_UP\x10\fB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_types_proto_rawDescOnce sync.Once
@@ -12627,7 +12756,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 30)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 31)
 var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
@@ -12660,335 +12789,337 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(PromotionOutcome)(0),         // 27: tarn.v1.PromotionOutcome
 	(HeldOrderKind)(0),            // 28: tarn.v1.HeldOrderKind
 	(DataErrors)(0),               // 29: tarn.v1.DataErrors
-	(*ShareType)(nil),             // 30: tarn.v1.ShareType
-	(*Share)(nil),                 // 31: tarn.v1.Share
-	(*WantedCopy)(nil),            // 32: tarn.v1.WantedCopy
-	(*Mirror)(nil),                // 33: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 34: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 35: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 36: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 37: tarn.v1.HistoryExtent
-	(*StateList)(nil),             // 38: tarn.v1.StateList
-	(*HistoryState)(nil),          // 39: tarn.v1.HistoryState
-	(*Serving)(nil),               // 40: tarn.v1.Serving
-	(*Fencing)(nil),               // 41: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 42: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 43: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 44: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 45: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 46: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 47: tarn.v1.Consent
-	(*LossReport)(nil),            // 48: tarn.v1.LossReport
-	(*Loss)(nil),                  // 49: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 50: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 51: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 52: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 53: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 54: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 55: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 56: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 57: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 58: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 59: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 60: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 61: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 62: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 63: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 64: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 65: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 66: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 67: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 68: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 69: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 70: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 71: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 72: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 73: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 74: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 75: tarn.v1.Host
-	(*DrainTarget)(nil),           // 76: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 77: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 78: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 79: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 80: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 81: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 82: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 83: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 84: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 85: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 86: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 87: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 88: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 89: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 90: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 91: tarn.v1.AuditLink
-	(*User)(nil),                  // 92: tarn.v1.User
-	(*Lock)(nil),                  // 93: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 94: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 95: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 96: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 97: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 98: tarn.v1.NextStep
-	(*Tree)(nil),                  // 99: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 100: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 101: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 102: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 103: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 104: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 105: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 106: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 107: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 108: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 109: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 110: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 111: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 112: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 113: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 114: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 115: tarn.v1.OverdueBackup
-	nil,                           // 116: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 117: tarn.v1.Share.MetadataEntry
-	nil,                           // 118: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 119: tarn.v1.Replica.MetadataEntry
-	nil,                           // 120: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 121: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 122: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 123: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 124: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 125: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 126: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 127: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 128: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 129: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 130: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 131: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 132: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 133: tarn.v1.PlannedMove
+	(LagReason)(0),                // 30: tarn.v1.LagReason
+	(*ShareType)(nil),             // 31: tarn.v1.ShareType
+	(*Share)(nil),                 // 32: tarn.v1.Share
+	(*WantedCopy)(nil),            // 33: tarn.v1.WantedCopy
+	(*Mirror)(nil),                // 34: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 35: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 36: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 37: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 38: tarn.v1.HistoryExtent
+	(*StateList)(nil),             // 39: tarn.v1.StateList
+	(*HistoryState)(nil),          // 40: tarn.v1.HistoryState
+	(*Serving)(nil),               // 41: tarn.v1.Serving
+	(*Fencing)(nil),               // 42: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 43: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 44: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 45: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 46: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 47: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 48: tarn.v1.Consent
+	(*LossReport)(nil),            // 49: tarn.v1.LossReport
+	(*Loss)(nil),                  // 50: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 51: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 52: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 53: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 54: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 55: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 56: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 57: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 58: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 59: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 60: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 61: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 62: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 63: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 64: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 65: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 66: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 67: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 68: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 69: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 70: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 71: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 72: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 73: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 74: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 75: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 76: tarn.v1.Host
+	(*DrainTarget)(nil),           // 77: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 78: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 79: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 80: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 81: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 82: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 83: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 84: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 85: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 86: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 87: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 88: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 89: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 90: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 91: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 92: tarn.v1.AuditLink
+	(*User)(nil),                  // 93: tarn.v1.User
+	(*Lock)(nil),                  // 94: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 95: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 96: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 97: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 98: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 99: tarn.v1.NextStep
+	(*Tree)(nil),                  // 100: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 101: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 102: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 103: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 104: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 105: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 106: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 107: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 108: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 109: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 110: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 111: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 112: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 113: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 114: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 115: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 116: tarn.v1.OverdueBackup
+	nil,                           // 117: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 118: tarn.v1.Share.MetadataEntry
+	nil,                           // 119: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 120: tarn.v1.Replica.MetadataEntry
+	nil,                           // 121: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 122: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 123: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 124: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 125: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 126: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 127: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 128: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 129: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 130: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 131: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 132: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 133: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 134: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	116, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	131, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	131, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	117, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	132, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	132, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	117, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	132, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	131, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	131, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	41,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	118, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	133, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	132, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	132, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	42,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	118, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	49,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	131, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	119, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	50,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	132, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	68,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	40,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	94,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	35,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	36,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	33,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	96,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	99,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	131, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	32,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	110, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	34,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	69,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	41,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	95,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	36,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	37,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	34,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	97,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	100, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	132, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	33,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
+	111, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	35,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	131, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	37,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	52,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	131, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	38,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	131, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	132, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	38,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	53,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	132, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	39,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	132, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	131, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	132, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	47,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	48,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	131, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	46,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	44,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	43,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	131, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	42,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	45,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	48,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	49,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	132, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	47,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	45,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	44,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	132, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	43,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	46,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	106, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	131, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	63,  // 53: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	131, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	131, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	131, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	47,  // 57: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	43,  // 58: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	107, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	132, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	64,  // 53: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	132, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	132, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	132, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	48,  // 57: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	44,  // 58: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 59: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	131, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	132, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 61: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 62: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 63: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	131, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	131, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	132, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	131, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	132, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	50,  // 69: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	131, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	131, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	48,  // 72: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	62,  // 73: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	132, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	132, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	133, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	132, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	133, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	51,  // 69: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	132, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	132, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	49,  // 72: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	63,  // 73: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 74: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 75: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	131, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	131, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	131, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	119, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	68,  // 80: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	73,  // 81: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	131, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	56,  // 83: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	62,  // 84: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	54,  // 85: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	95,  // 86: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	131, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	53,  // 88: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	104, // 89: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	52,  // 90: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	114, // 91: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	131, // 92: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	132, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	132, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	132, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	120, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	69,  // 80: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	74,  // 81: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	132, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	57,  // 83: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	63,  // 84: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	55,  // 85: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	96,  // 86: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	132, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	54,  // 88: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	105, // 89: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	53,  // 90: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	115, // 91: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	132, // 92: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 93: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 94: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	131, // 95: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	131, // 96: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	132, // 97: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	55,  // 98: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	132, // 95: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	132, // 96: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	133, // 97: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	56,  // 98: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	19,  // 99: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	131, // 100: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	56,  // 101: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	132, // 100: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	57,  // 101: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	12,  // 102: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	37,  // 103: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	102, // 104: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	132, // 105: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	132, // 106: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 107: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	131, // 108: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	58,  // 109: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	131, // 110: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	132, // 111: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	132, // 112: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	131, // 113: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 114: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	131, // 115: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	59,  // 116: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	131, // 117: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	60,  // 118: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	131, // 119: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	131, // 120: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	63,  // 121: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 122: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	131, // 123: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	62,  // 124: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	65,  // 125: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	131, // 126: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	131, // 127: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	131, // 128: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	101, // 129: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	131, // 130: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	131, // 131: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	131, // 132: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 133: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	120, // 134: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	131, // 135: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	131, // 136: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	131, // 137: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 138: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 139: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 140: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	131, // 141: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	131, // 142: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 143: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	121, // 144: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	131, // 145: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	131, // 146: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 147: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	122, // 148: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	131, // 149: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	78,  // 150: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 151: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 152: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 153: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	131, // 154: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	131, // 155: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	123, // 156: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	63,  // 157: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	131, // 158: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 159: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	131, // 160: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	74,  // 161: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	131, // 162: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	77,  // 163: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	76,  // 164: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	133, // 165: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	131, // 166: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	114, // 167: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	2,   // 168: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	124, // 169: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	131, // 170: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	125, // 171: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	131, // 172: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	131, // 173: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	132, // 174: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	132, // 175: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 176: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	132, // 177: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	48,  // 178: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	88,  // 179: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	126, // 180: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	131, // 181: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	131, // 182: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	131, // 183: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	131, // 184: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 185: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	131, // 186: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	131, // 187: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	131, // 188: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 189: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	97,  // 190: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 191: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	131, // 192: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 193: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	48,  // 194: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 195: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 196: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	131, // 197: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	100, // 198: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	127, // 199: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	103, // 200: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	128, // 201: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	100, // 202: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	102, // 203: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	132, // 204: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	131, // 205: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	105, // 206: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	131, // 207: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	99,  // 208: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	129, // 209: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 210: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	131, // 211: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	130, // 212: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	112, // 213: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	106, // 214: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	131, // 215: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 216: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	131, // 217: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	218, // [218:218] is the sub-list for method output_type
-	218, // [218:218] is the sub-list for method input_type
-	218, // [218:218] is the sub-list for extension type_name
-	218, // [218:218] is the sub-list for extension extendee
-	0,   // [0:218] is the sub-list for field type_name
+	38,  // 103: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	103, // 104: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	30,  // 105: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	133, // 106: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	133, // 107: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 108: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	132, // 109: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	59,  // 110: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	132, // 111: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	133, // 112: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	133, // 113: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	132, // 114: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 115: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	132, // 116: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	60,  // 117: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	132, // 118: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	61,  // 119: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	132, // 120: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	132, // 121: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	64,  // 122: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 123: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	132, // 124: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	63,  // 125: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	66,  // 126: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	132, // 127: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	132, // 128: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	132, // 129: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	102, // 130: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	132, // 131: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	132, // 132: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	132, // 133: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 134: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	121, // 135: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	132, // 136: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	132, // 137: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	132, // 138: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 139: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 140: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 141: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	132, // 142: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	132, // 143: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 144: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	122, // 145: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	132, // 146: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	132, // 147: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 148: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	123, // 149: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	132, // 150: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	79,  // 151: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 152: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 153: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 154: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	132, // 155: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	132, // 156: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	124, // 157: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	64,  // 158: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	132, // 159: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 160: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	132, // 161: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	75,  // 162: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	132, // 163: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	78,  // 164: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	77,  // 165: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	134, // 166: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	132, // 167: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	115, // 168: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	2,   // 169: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	125, // 170: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	132, // 171: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	126, // 172: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	132, // 173: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	132, // 174: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	133, // 175: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	133, // 176: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 177: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	133, // 178: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	49,  // 179: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	89,  // 180: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	127, // 181: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	132, // 182: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	132, // 183: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	132, // 184: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	132, // 185: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 186: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	132, // 187: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	132, // 188: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	132, // 189: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 190: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	98,  // 191: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 192: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	132, // 193: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 194: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	49,  // 195: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 196: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 197: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	132, // 198: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	101, // 199: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	128, // 200: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	104, // 201: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	129, // 202: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	101, // 203: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	103, // 204: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	133, // 205: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	132, // 206: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	106, // 207: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	132, // 208: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	100, // 209: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	130, // 210: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 211: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	132, // 212: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	131, // 213: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	113, // 214: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	107, // 215: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	132, // 216: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 217: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	132, // 218: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	219, // [219:219] is the sub-list for method output_type
+	219, // [219:219] is the sub-list for method input_type
+	219, // [219:219] is the sub-list for extension type_name
+	219, // [219:219] is the sub-list for extension extendee
+	0,   // [0:219] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -13004,7 +13135,7 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      30,
+			NumEnums:      31,
 			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -1,0 +1,61 @@
+package reconcile
+
+import (
+	"time"
+
+	"tarn/controlplane/observe"
+)
+
+// sweep is a round that visited shares without news.
+type sweep struct {
+	ended time.Time
+	took  time.Duration
+}
+
+// pendingWork says how soon all shares have to be visited again.
+type pendingWork int
+
+const (
+	pendingNothing pendingWork = iota
+	// pendingTime: a share may change by time alone, although its hosts report.
+	pendingTime
+	// pendingRepair: a new copy waits for its turn.
+	pendingRepair
+)
+
+const (
+	// The pause after a sweep is that many times its duration: at rest, and in trouble.
+	restingPause = 500
+	urgentPause  = 20
+	// longestPause bounds the delay of checkpoints and of the end of a soft-deleted share.
+	longestPause = time.Minute
+)
+
+// sweepDue reports whether the next round has to visit all shares.
+func (l *Loop) sweepDue(observed *observe.Snapshot) bool {
+	pause := min(restingPause*l.all.took, longestPause)
+	switch l.pending {
+	case pendingTime:
+		pause = min(pause, max(observed.ReportInterval, urgentPause*l.all.took))
+	case pendingRepair:
+		pause = min(pause, urgentPause*l.all.took)
+	}
+	return observed.Now.Sub(l.all.ended) >= max(pause, l.cfg.Interval)
+}
+
+// addLateShares adds the shares of the hosts that are late or have lost a pool to a round, and reports whether it was
+// time for that.
+func (l *Loop) addLateShares(r *round) bool {
+	if r.obs.Now.Sub(l.late.ended) < max(l.cfg.Interval, min(urgentPause*l.late.took, r.obs.ReportInterval)) {
+		return false
+	}
+	for h := range r.view.Hosts() {
+		if r.obs.Current(h.GetId()) && len(r.obs.Hosts[h.GetId()].LostPools) == 0 {
+			continue
+		}
+		for rep := range r.view.ReplicasOnHost(h.GetId()) {
+			r.news[rep.GetShareId()] = true
+		}
+	}
+	return true
+}

@@ -1,0 +1,31 @@
+package display
+
+import tarnv1 "tarn/proto/tarn/v1"
+
+var lagReasons = map[tarnv1.LagReason]string{
+	tarnv1.LagReason_LAG_REASON_HOST_DOWN:          "its host does not report",
+	tarnv1.LagReason_LAG_REASON_SOURCE_DOWN:        "the active replica's host does not report",
+	tarnv1.LagReason_LAG_REASON_POOL_UNAVAILABLE:   "its pool is exported, suspended or gone",
+	tarnv1.LagReason_LAG_REASON_POOL_FULL:          "its pool, or a quota in it, has no room",
+	tarnv1.LagReason_LAG_REASON_SOURCE_UNREACHABLE: "its host cannot reach the active replica's",
+	tarnv1.LagReason_LAG_REASON_FAILING:            "it reports an error",
+	tarnv1.LagReason_LAG_REASON_OUTSIDE_HOURS:      "its hours allow no transfer now",
+	tarnv1.LagReason_LAG_REASON_FIRST_TRANSFER:     "it has not been complete yet",
+	tarnv1.LagReason_LAG_REASON_RATE_LIMIT:         "it receives as fast as its rate limit allows",
+	tarnv1.LagReason_LAG_REASON_SLOW_LINE:          "more was written than the line and the disks have carried",
+	tarnv1.LagReason_LAG_REASON_SOURCE_FAILING:     "the active replica reports an error",
+	tarnv1.LagReason_LAG_REASON_CATCHING_UP:        "nothing is known to be in the way",
+}
+
+// LagReason says why a copy is behind, beginning with the word that the metrics have. It is empty for any other replica.
+func LagReason(r *tarnv1.Replica) string {
+	o := r.GetObserved()
+	text := Enum(o.GetLagReason())
+	if meaning := lagReasons[o.GetLagReason()]; meaning != "" {
+		text += ": " + meaning
+	}
+	if limit := o.GetTransfer().GetRateLimit(); limit > 0 && text != "" {
+		text += " (the limit is " + Bytes(limit) + "/s)"
+	}
+	return text
+}
