@@ -151,9 +151,9 @@ func (n *Node) fleet() metrics.Fleet {
 
 // sampleProblems returns a sample for every kind of problem, so that a count of 0 differs from a
 // leader that is not scraped.
-func sampleProblems(counts []*tarnv1.ProblemCount) (all []metrics.ProblemSample) {
+func sampleProblems(counts []*tarnv1.ProblemCount, explained map[tarnv1.ProblemKind]int) (all []metrics.ProblemSample) {
 	for _, k := range problem.Kinds() {
-		sample := metrics.ProblemSample{Kind: k.Name(), Critical: k.Severity == tarnv1.Severity_SEVERITY_CRITICAL, Alert: k.Alert}
+		sample := metrics.ProblemSample{Kind: k.Name(), Critical: k.Severity == tarnv1.Severity_SEVERITY_CRITICAL, Alert: k.Alert, OfDeadHosts: explained[k.Kind]}
 		if i := slices.IndexFunc(counts, func(c *tarnv1.ProblemCount) bool { return c.GetKind() == k.Kind }); i >= 0 {
 			sample.Count = int(counts[i].GetCount())
 		}

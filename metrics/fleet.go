@@ -23,9 +23,9 @@ type Fleet struct {
 
 // ProblemSample counts the problems of one kind. Alert is the rule that fires for them.
 type ProblemSample struct {
-	Kind, Alert string
-	Critical    bool
-	Count       int
+	Kind, Alert        string
+	Critical           bool
+	Count, OfDeadHosts int
 }
 
 // ShareSample is one share. Share is its id; the other names are labels of tarn_share_info.
@@ -158,6 +158,7 @@ func (p ProblemSample) emit(of scrape) {
 	}
 	of.gauge("tarn_problems", "Problems that tarn status lists, by kind; alert is the rule that fires for them.", float64(p.Count),
 		"kind", p.Kind, "severity", severity, "alert", p.Alert)
+	of.gauge("tarn_problems_of_dead_hosts", "The part of tarn_problems that is about shares and zones, and follows from a host that is down.", float64(p.OfDeadHosts), "kind", p.Kind)
 }
 
 func (s ShareSample) emit(of scrape) {

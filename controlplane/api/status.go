@@ -45,12 +45,9 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	return in, out
 }
 
-// CountProblems returns the number of problems of each kind, as GetStatus would show them to an
-// operator. Call it on the leader only.
-func CountProblems(cfg Config) []*tarnv1.ProblemCount {
-	in, out := (&core{Config: cfg}).statusInput(cfg.State.View(), gate.Caller{Grant: gate.Operator})
-	problem.Fill(in, out)
-	return out.GetProblemCounts()
+// CountProblems is problem.Count for an operator. Call it on the leader only.
+func CountProblems(cfg Config) ([]*tarnv1.ProblemCount, map[tarnv1.ProblemKind]int) {
+	return problem.Count((&core{Config: cfg}).statusInput(cfg.State.View(), gate.Caller{Grant: gate.Operator}))
 }
 
 // AllProblems returns every problem that GetStatus would count for an operator, the most important

@@ -48,6 +48,15 @@ func Fill(in Input, out *tarnv1.ClusterStatus) {
 	t.problems.Fill(out)
 }
 
+// Count returns the counts of Fill, and how many problems of each kind follow from a host that is down.
+func Count(in Input, status *tarnv1.ClusterStatus) (all []*tarnv1.ProblemCount, explained map[tarnv1.ProblemKind]int) {
+	t := newTally(in, status)
+	t.explained = map[tarnv1.ProblemKind]int{}
+	t.checkAll()
+	t.problems.Fill(status)
+	return status.GetProblemCounts(), t.explained
+}
+
 // All returns every problem that Fill would count, the most important first.
 func All(in Input, status *tarnv1.ClusterStatus) []*tarnv1.Problem {
 	t := newTally(in, status)
@@ -98,6 +107,7 @@ type tally struct {
 	names     func() map[string]int
 	problems  List
 	unserved  unserved
+	explained map[tarnv1.ProblemKind]int // see Count
 	// zones has the hosts of each zone, and lost the zones that are down. Only operators get them.
 	zones map[string][]*tarnv1.Host
 	lost  map[string]*lostZone
@@ -148,6 +158,9 @@ func (t *tally) addProblem(f finding, format string, args ...any) {
 			return
 		}
 		t.told[once] = true
+	}
+	if t.explained != nil && t.followsFromHost(f) {
+		t.explained[f.kind]++
 	}
 	t.problems.Add(&tarnv1.Problem{Kind: f.kind, Resource: f.about, Since: f.since, Command: f.command, ErrorCode: f.code}, format, args...)
 }

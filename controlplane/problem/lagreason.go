@@ -42,7 +42,17 @@ func (c Copy) Behind() (reason tarnv1.LagReason, lag time.Duration) {
 			}
 		}
 	}
+	if reason == 0 && s.GetTree() != nil && c.lacksMember() {
+		reason = tarnv1.LagReason_LAG_REASON_FIRST_TRANSFER
+	}
 	return reason, lag
+}
+
+// lacksMember reports whether a group has a dataset that its copy has not begun to receive.
+func (c Copy) lacksMember() bool {
+	source, _ := c.View.Replica(c.Share.GetFencing().GetOwnerReplicaId())
+	state, _ := c.View.WorstCopy(c.Share, c.Replica)
+	return state > tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || len(c.Soft.FreshReport(source, c.Now).GetTree().GetFound()) > 0
 }
 
 func (c Copy) isNew() bool { return c.Replica.GetLaunchedAt() == nil || Filling(c.Share, c.Replica) }
@@ -87,7 +97,7 @@ func (c Copy) failure(report *tarnv1.ReplicaReport) tarnv1.LagReason {
 		return tarnv1.LagReason_LAG_REASON_POOL_FULL
 	case code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE && report.GetTransfer() == nil: // the error stays until the retry has ended
 		return tarnv1.LagReason_LAG_REASON_SOURCE_UNREACHABLE
-	case code != 0 && code != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE:
+	case len(report.GetDifferingProperties()) > 0, code != 0 && code != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE:
 		return tarnv1.LagReason_LAG_REASON_FAILING
 	}
 	return tarnv1.LagReason_LAG_REASON_UNSPECIFIED

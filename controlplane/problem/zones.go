@@ -78,6 +78,15 @@ func (t *tally) followsFromZone(f finding) bool {
 	return false
 }
 
+// followsFromHost reports whether a host that is down, and so has an alert, explains the problem of a share or zone.
+func (t *tally) followsFromHost(f finding) bool {
+	s, isShare := t.View.Share(f.about.GetId())
+	return f.kind == tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN || isShare && slices.ContainsFunc(t.causes(f.kind, s), func(r *tarnv1.Replica) bool {
+		h, _ := t.View.Host(r.GetHostId())
+		return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !h.GetOffsite()
+	})
+}
+
 func (t *tally) lostHost(fits func(*tarnv1.Host) bool) bool {
 	for _, z := range t.lost {
 		if slices.ContainsFunc(z.hosts, fits) {

@@ -231,6 +231,9 @@ func (r *round) share(share *tarnv1.Share) {
 	r.voidLosses(s)
 	r.expire(s)
 	r.finishGivenUp(s)
+	if s.awaitsTime() {
+		r.pending = max(r.pending, pendingTime)
+	}
 	if r.atRest(share, s.replicas) {
 		return
 	}

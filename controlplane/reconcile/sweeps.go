@@ -1,9 +1,11 @@
 package reconcile
 
 import (
+	"slices"
 	"time"
 
 	"tarn/controlplane/observe"
+	"tarn/raftfsm"
 )
 
 // sweep is a round that visited shares without news.
@@ -58,4 +60,11 @@ func (l *Loop) addLateShares(r *round) bool {
 		}
 	}
 	return true
+}
+
+// awaitsTime reports whether a share is not served as it should be, and waits for time to pass or for other hosts: after a
+// restore, or as a writable share with a replica that takes no writes.
+func (s *shareFacts) awaitsTime() bool {
+	idle := func(seen *observe.ReplicaSeen) bool { return seen != nil && !seen.Idle.IsZero() }
+	return raftfsm.Unsettled(s.Share) || raftfsm.Mirrored(s.Share) && (s.GetMirror().GetOwnerLeaving() || slices.ContainsFunc(s.seen, idle))
 }

@@ -133,15 +133,18 @@ func behind(matchers string, links ...string) list {
 	}
 }
 
-// ofReplicas, ofShares and ofProcesses give names to series that have the label replica, share or instance.
-func ofReplicas(expr string) lines {
-	return lines{"(" + expr + ") * on (replica) group_left (ref, host, share) topk by (replica) (1, replica:tarn_names:info)", "{{ref}} on {{host}}"}
+// named adds the labels of names to series that have the label id. Where those are unknown, the first has the id.
+func named(expr, id string, labels ...string) string {
+	return fmt.Sprintf(`(%s) * on (%s) group_left (%s) topk by (%[2]s) (1, %[2]s:tarn_names:info) or on (%[2]s) label_join(1 * (%[1]s), %[4]q, "", %[2]q)`,
+		expr, id, strings.Join(labels, ", "), labels[0])
 }
 
-func ofShares(expr string) lines {
-	return lines{"(" + expr + ") * on (share) group_left (share_name) topk by (share) (1, share:tarn_names:info)", "{{share_name}}"}
+func ofReplicas(expr string) lines {
+	return lines{named(expr, "replica", "ref", "host", "share"), "{{ref}} {{host}}"}
 }
+
+func ofShares(expr string) lines { return lines{named(expr, "share", "share_name"), "{{share_name}}"} }
 
 func ofProcesses(expr, legend string) lines {
-	return lines{"(" + expr + ") * on (instance) group_left (host) topk by (instance) (1, instance:tarn_names:info)", strings.TrimSpace("{{host}} " + legend)}
+	return lines{named(expr, "instance", "host"), strings.TrimSpace("{{host}} " + legend)}
 }

@@ -27,9 +27,9 @@ inhibit_rules:
   - source_matchers: ['alertname="TarnHostDown"']
     target_matchers: ['alertname=~"TarnReplicaLagging|TarnRPOMissed|TarnReplicationFailing|TarnTransferStalled"']
     equal: [primary_host]
-  # These have no host: counts of the whole cluster, and shares that metrics.max_shares leaves out.
+  # These have no host: problems that dead hosts explain, and shares that metrics.max_shares leaves out.
   - source_matchers: ['alertname="TarnHostDown"']
-    target_matchers: ['alertname="TarnProblem"', 'kind=~"unprotected|too_few_replicas|shared_zone|host_unreachable"']
+    target_matchers: ['alertname="TarnProblem"', 'cause="host_down"']
   - source_matchers: ['alertname="TarnHostDown"']
     target_matchers: ['alertname=~"TarnReplicationFailing|TarnTransferStalled"', 'host=""']
   - source_matchers: ['alertname="TarnRPOMissed"']

@@ -16,15 +16,17 @@ groups:
       - record: share:tarn_names:info
         expr: >-
           topk by (share) (1, max by (share, share_name, project, host, zone, primary_host) (
-          label_join(label_join(tarn_share_info, "share_name", "", "name"), "host", "", "primary_host")))
+          label_join(label_replace(label_join(tarn_share_info, "share_name", "", "share"), "share_name", "$1", "name", "(.+)"), "host", "", "primary_host")))
           or on () topk by (share) (1, share:tarn_names:info unless on () tarn_host_up)
       - record: replica:tarn_names:info
         expr: >-
           topk by (replica) (1, max by (share, replica, ref, host, zone) (tarn_replica_info))
           * on (share) group_left (share_name, project, primary_host) topk by (share) (1, share:tarn_names:info)
           or on () topk by (replica) (1, replica:tarn_names:info unless on () tarn_host_up)
+      - record: host:tarn_up:last
+        expr: max by (host, zone) (tarn_host_up) or on () host:tarn_up:last
       - record: host:tarn_names:info
-        expr: topk by (host) (1, group by (host, zone) (tarn_host_up)) or on () topk by (host) (1, host:tarn_names:info)
+        expr: topk by (host) (1, group by (host, zone) (host:tarn_up:last))
       - record: instance:tarn_names:info
         expr: >-
           topk by (instance) (1, max by (instance, host) (tarn_process_info) * on (host) group_left (zone) topk by (host) (1, host:tarn_names:info)
@@ -62,7 +64,7 @@ groups:
       - alert: TarnReplicaError
         expr: >-
           (max by (share, replica) (tarn_replica_state{state="error"}) == 1)
-          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          * on (replica) group_left (ref, share_name, project, host, zone) topk by (replica) (1, replica:tarn_names:info)
           or on (replica) (max by (share, replica) (tarn_replica_state{state="error"}) == 1)
         for: 5m
         labels: {severity: critical}
@@ -100,7 +102,7 @@ groups:
       - alert: TarnPrimaryRolledBack
         expr: >-
           (max by (share, replica) (tarn_replica_source_rolled_back) == 1)
-          * on (replica) group_left (ref, share_name, project, host, zone, primary_host) topk by (replica) (1, replica:tarn_names:info)
+          * on (replica) group_left (ref, share_name, project, host, zone) topk by (replica) (1, replica:tarn_names:info)
           or on (replica) (max by (share, replica) (tarn_replica_source_rolled_back) == 1)
         labels: {severity: critical}
         annotations:
@@ -143,7 +145,7 @@ groups:
         expr: >-
           (sum by (share) (max by (share, host) (tarn_share_primary and on (job, instance)
           tarn_raft_term == scalar(max(tarn_raft_term and on (job, instance) tarn_raft_is_leader == 1)))) > 1)
-          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          * on (share) group_left (share_name, project) topk by (share) (1, share:tarn_names:info)
           or on (share) (sum by (share) (max by (share, host) (tarn_share_primary and on (job, instance)
           tarn_raft_term == scalar(max(tarn_raft_term and on (job, instance) tarn_raft_is_leader == 1)))) > 1)
         labels: {severity: critical}
@@ -182,7 +184,7 @@ groups:
       - alert: TarnEpochFell
         expr: >-
           (max by (share) (tarn_share_epoch) < max by (share) (tarn_share_epoch offset 5m))
-          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          * on (share) group_left (share_name, project) topk by (share) (1, share:tarn_names:info)
           or on (share) (max by (share) (tarn_share_epoch) < max by (share) (tarn_share_epoch offset 5m))
         labels: {severity: critical}
         annotations:
@@ -269,7 +271,7 @@ groups:
       - alert: TarnWritesLost
         expr: >-
           (max by (share) (tarn_share_losses) > 0)
-          * on (share) group_left (share_name, project, host, zone) topk by (share) (1, share:tarn_names:info)
+          * on (share) group_left (share_name, project) topk by (share) (1, share:tarn_names:info)
           or on (share) (max by (share) (tarn_share_losses) > 0)
         labels: {severity: warning}
         annotations:
@@ -291,8 +293,10 @@ groups:
           description: Shares are served until their leases end, then suspended. Bring back a majority of the control-plane nodes.
       - alert: TarnProblem
         # Covers the kinds of problems without a dedicated alert. TarnProcessDown reports most silent nodes.
+        # It has the label cause if dead hosts explain all problems of the kind.
         expr: >-
-          max by (kind, severity) (tarn_problems{alert="TarnProblem",kind!="node_down"}) > 0
+          label_replace(max by (kind, severity) (tarn_problems{alert="TarnProblem"} > 0) == on (kind) group_left () max by (kind) (tarn_problems_of_dead_hosts), "cause", "host_down", "", "")
+          or on (kind) max by (kind, severity) (tarn_problems{alert="TarnProblem",kind!="node_down"}) > 0
           or max by (kind, severity) (tarn_problems{kind="node_down"}) > 0 unless on () up{job=~"tarn.*"} == 0
         for: 5m
         annotations:
@@ -301,7 +305,7 @@ groups:
           description: "`tarn check` lists them, each with its next command. `tarn runbook {{ $labels.kind }}` says more."
       - alert: TarnZoneDown
         # It comes before TarnHostDown, which it inhibits. A zone of one host has only that alert.
-        expr: max by (zone) (tarn_host_up) == 0 and count by (zone) (host:tarn_names:info) > 1
+        expr: max by (zone) (host:tarn_up:last) == 0 and count by (zone) (host:tarn_names:info) > 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -309,7 +313,7 @@ groups:
           summary: Zone {{ $labels.zone }} is down
           description: None of its hosts reports. `tarn status` counts the shares that are not served, and names the next command.
       - alert: TarnHostDown
-        expr: max by (host, zone) (tarn_host_up) == 0
+        expr: max by (host, zone) (host:tarn_up:last) == 0
         for: 1m
         # With primary_host it can inhibit the alerts of the copies that follow this host.
         labels: {severity: critical, primary_host: "{{ $labels.host }}"}

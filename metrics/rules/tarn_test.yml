@@ -551,8 +551,21 @@ tests:
               summary: Zone az1 is down
               description: None of its hosts reports. `tarn status` counts the shares that are not served, and names the next command.
     promql_expr_test:
-      - expr: count by (alertname, share_name, project, host, zone, primary_host) (ALERTS{alertstate="firing", host!=""})
+      - expr: count by (alertname, share_name, project, host, zone, primary_host) (ALERTS{alertstate="firing", host=~"h1|h5"})
         eval_time: 14m
         exp_samples:
           - {labels: '{alertname="TarnReplicationFailing",share_name="web",project="p",host="h5",zone="half",primary_host="h1"}', value: 1}
           - {labels: '{alertname="TarnProcessDown",host="h1",zone="az1"}', value: 1}
+          - {labels: '{alertname="TarnHostDown",host="h1",zone="az1",primary_host="h1"}', value: 1}
+
+  - name: a problem has a cause only if dead hosts explain all of its kind
+    interval: 1m
+    input_series:
+      - {series: 'tarn_problems{kind="unprotected",severity="critical",alert="TarnProblem"}', values: '3x10'}
+      - {series: 'tarn_problems{kind="shared_zone",severity="warning",alert="TarnProblem"}', values: '2x10'}
+      - {series: 'tarn_problems_of_dead_hosts{kind="unprotected"}', values: '2x10'}
+      - {series: 'tarn_problems_of_dead_hosts{kind="shared_zone"}', values: '2x10'}
+    promql_expr_test:
+      - expr: count by (kind, cause) (ALERTS{alertname="TarnProblem"})
+        eval_time: 9m
+        exp_samples: [{labels: '{kind="unprotected"}', value: 1}, {labels: '{kind="shared_zone",cause="host_down"}', value: 1}]

@@ -129,7 +129,7 @@ func (c *cluster) fallBehind() map[string]string {
 	c.copied("healthy", "gold", "agent1", "agent2", "--wait")
 	c.copied("host_down", "gold", "agent1", "agent3", "--wait")
 	c.copied("source_down", "gold", "agent3", "agent1", "--wait")
-	c.killAll("agent3")
+	c.killNodes("agent3")
 	c.writeLarge(c.copied("pool_full", "gold", "agent1", "agent5", "--wait"), 40<<20)
 	c.writeLarge(c.copied("slow_line", "gold", "agent4", "agent1", "--wait"), 30<<20)
 

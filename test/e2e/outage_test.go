@@ -99,8 +99,8 @@ func outage(t *testing.T, most int, dead []string, cause ...string) {
 	} else if len(dead) > 1 {
 		dead = append(dead, leader)
 	}
-	c.killAll(dead...)
-	// The late copy's notification comes after the longest wait of a rule, and after a second one of Alertmanager.
+	c.killNodes(dead...)
+	// The late copy's notification comes after all that the outage causes, even by TarnProblem.
 	c.awaitShown(p, []expression{{"the outage lasts", fmt.Sprint(`max(tarn_replica_behind_seconds) > `, 240/haste), true}}, "", nil)
 	c.writeLarge(elsewhere, 4<<20)
 	c.eventually(3*time.Minute, "the late copy is reported", func(context.Context) error {
@@ -119,7 +119,7 @@ func outage(t *testing.T, most int, dead []string, cause ...string) {
 	}
 }
 
-func (c *cluster) killAll(nodes ...string) {
+func (c *cluster) killNodes(nodes ...string) {
 	c.t.Helper()
 	for _, node := range nodes {
 		if err := c.Kill(c.t.Context(), node); err != nil {
