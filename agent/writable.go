@@ -133,8 +133,9 @@ func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l 
 	if m.cfg.Storage == StorageZFS { // the engine keeps its records in extended attributes
 		dataset.Initial = map[string]string{zfs.PropXattr: "sa", zfs.PropACLType: "posix"}
 	}
+	host, _ := m.storage.Storage.(*zfs.Host)
 	return mirror.NewReplica(mirror.Config{
-		Dataset: dataset, Engine: m.engine, Relay: m.relay, Every: min(time.Second, m.cfg.Lease.Renew/2),
+		Dataset: dataset, ZFS: host, Engine: m.engine, Relay: m.relay, Every: min(time.Second, m.cfg.Lease.Renew/2),
 		LeaseEnd:      func() (time.Duration, bool) { return l.end(as.GetReplicaId()) },
 		FormerClients: func() []string { return clients.of(as.GetShareId()) },
 		NoteClients:   func(all []string) { clients.note(&tarnv1.Connections{ShareId: as.GetShareId(), Clients: all}) },

@@ -33,6 +33,9 @@ func (tx *txn) leaveMirror(s *tarnv1.Share, r *tarnv1.Replica, force bool) (*tar
 		}
 		going = othersThan(s, stays)
 		next := withOnly(s, stays)
+		if Unsettled(s) && tx.s.minVersion >= Version11 && len(Bricks(next)) == MirrorSlots {
+			SlotOf(next, r.GetId()).Reset() // it may have been replaced after the backup, and then no brick records what it lacks
+		}
 		next.Fencing.Epoch = highestEpoch(next.GetFencing())
 		settle(next.GetFencing()) // after a restore, the operator has now chosen the members
 		tx.saveBricks(s, next)

@@ -60,7 +60,7 @@ var arrows = map[string][]string{
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
 	"agent/endpoint":              {"agent/export", "agent/netns", "proto/tarn/v1"},
-	"agent/mirror":                {"agent/replicate", "proto/tarn/v1"},
+	"agent/mirror":                {"agent/replicate", "zfs", "proto/tarn/v1"},
 	"agent/netns":                 {},
 	"agent/gluster":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/netns", "proto/tarn/v1"},
 	"agent/export/nfs3":           {},

@@ -247,6 +247,16 @@ func (h *Host) listFeatures(ctx context.Context, pools ...string) (all string, e
 	return all, nil
 }
 
+// LogsAttributes reports whether a pool writes the extended attributes of xattr=sa to its intent log. It asks for all
+// properties, because OpenZFS 2.1 refuses the feature's name.
+func (h *Host) LogsAttributes(ctx context.Context, pool string) (bool, error) {
+	if err := h.allow(ctx, "get", pool); err != nil {
+		return false, err
+	}
+	out, err := h.output(ctx, invocation{op: "get", object: pool, pool: true, args: []string{"get", "-Hp", "-o", "property,value", "all", pool}})
+	return strings.Contains(string(out), "feature@zilsaxattr\tenabled") || strings.Contains(string(out), "feature@zilsaxattr\tactive"), err
+}
+
 // readFeatures reads zpool get -H -o name,property,value feature@....
 func readFeatures(out string) map[string]poolFeatures {
 	found := map[string]poolFeatures{}

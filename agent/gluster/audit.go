@@ -79,6 +79,9 @@ func (r *replica) auditOnce(ctx context.Context, m *tarnv1.Mirror) (rest time.Du
 	if err != nil {
 		return 0, fmt.Errorf("count the files to heal: %w", err)
 	}
+	if slot := r.endOutdated(ctx); slot >= 0 { // so that it is not called active before it counts for a quorum
+		files[slot] = max(files[slot], 1)
+	}
 	rest = max(10*time.Since(began), time.Second)
 	var space unix.Statfs_t
 	if err := unix.Statfs(r.brick(), &space); err != nil {

@@ -52,7 +52,8 @@ func (r *replica) runBrick(ctx context.Context) error {
 	defer t.close()
 	source := newResponder(r.share, r.brickVolfile(false))
 	_ = os.Remove(r.brickSocket()) // if it is still there, the brick fails
-	err = errors.Join(t.listen(t.path+"-volfile", source.serve), t.listen(r.healerSocket(), func(conn net.Conn) { r.carryHealer(t.ctx, conn) }))
+	err = errors.Join(t.listen(t.path+"-volfile", source.serve), t.listen(r.healerSocket(), func(conn net.Conn) { r.carryHealer(t.ctx, conn) }),
+		t.listen(r.backlogSocket(), func(conn net.Conn) { r.answer(t.ctx, conn) }))
 	if err != nil {
 		return err
 	}

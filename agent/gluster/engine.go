@@ -244,14 +244,14 @@ func (e *Engine) Remove(ctx context.Context, mountpoint string) error {
 }
 
 // Connect implements mirror.Engine.
-func (e *Engine) Connect(ctx context.Context, mountpoint string, healer bool) (net.Conn, error) {
+func (e *Engine) Connect(ctx context.Context, mountpoint string, purpose mirror.Purpose) (net.Conn, error) {
 	e.mu.Lock()
 	r := e.replicas[mountpoint]
 	e.mu.Unlock()
 	if r == nil || !r.holds(func() bool { return r.inUse(r.slot) && r.reached(r.slot) }) {
 		return nil, fmt.Errorf("no brick runs at %s", mountpoint)
 	}
-	return r.dial(ctx, r.id, healer)
+	return r.dial(ctx, r.id, purpose)
 }
 
 // validate checks an assignment, which in the helper comes from the unprivileged agent. Packages export

@@ -19,6 +19,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/agent/mirror"
 	"tarn/agent/netns"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -34,7 +35,9 @@ func single() *tarnv1.Assignment {
 func lonely(dir string) Config {
 	return Config{
 		DataDir: dir, ExportHost: "host", Listen: netip.MustParseAddr("127.0.0.1"), FirstPort: 20480, LastPort: 20481, Clock: clock,
-		Dial: func(context.Context, string, string, bool) (net.Conn, error) { return nil, errors.ErrUnsupported },
+		Dial: func(context.Context, string, string, mirror.Purpose) (net.Conn, error) {
+			return nil, errors.ErrUnsupported
+		},
 	}
 }
 
@@ -69,7 +72,7 @@ func TestBadAssignmentsAreRefused(t *testing.T) {
 			t.Errorf("mountpoint %q is accepted", mountpoint)
 		}
 	}
-	if _, err := e.Connect(t.Context(), dir, false); err == nil {
+	if _, err := e.Connect(t.Context(), dir, mirror.ForClients); err == nil {
 		t.Error("an unknown brick accepts a connection")
 	}
 	if err := errors.Join(e.Remove(t.Context(), dir), Sever(t.Context(), dir, "pool/"+someReplica), Sever(t.Context(), dir, "pool/..")); err != nil {
@@ -216,6 +219,7 @@ func FuzzRecords(f *testing.F) {
 		if !bytes.HasPrefix(data, out.Bytes()) {
 			t.Errorf("%x was copied as %x", data, out.Bytes())
 		}
+		new(heldLocks).newLink("s", 0).called(call{program: fileProgram, procedure: procInodeLock + uint32(len(data)%6), credentials: data, arguments: bytes.Clone(data)})
 		out.Reset()
 		_ = copyRecord(&out, bufio.NewReader(bytes.NewReader(data)), func(record decoder) bool { reopenForWriting(decodeCall(record)); return true })
 		changed := 0

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/mirror"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -47,6 +48,7 @@ type client struct {
 	eager   bool            // eager locks may be in use
 	rules   *tarnv1.Exports // in force
 	serving bool
+	locks   heldLocks // has a mutex of its own
 }
 
 // link is a client's connection to a brick.
@@ -57,6 +59,13 @@ type link struct {
 }
 
 func (c *client) socket(slot int) string { return fmt.Sprintf("%s-%d", c.path, slot) }
+
+func (c *client) purpose() mirror.Purpose {
+	if c.heals {
+		return mirror.ForHealer
+	}
+	return mirror.ForClients
+}
 
 func (c *client) connected(slot int) bool { return c.links[slot] != nil && c.links[slot].up }
 
@@ -141,12 +150,17 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 	slow := time.AfterFunc(patience, cancel)
 	defer slow.Stop()
 	var copying sync.WaitGroup
-	if brick, err := r.dial(ctx, l.replica, c.heals); err == nil {
-		splice(&copying, conn, brick, spliceEvents{
+	locks := c.locks.newLink(r.share, slot)
+	if c.heals {
+		locks = nil
+	}
+	if brick, err := r.dial(ctx, l.replica, c.purpose()); err == nil {
+		splice(&copying, conn, brick, locks, spliceEvents{
 			accepted: func() {
 				slow.Stop()
 				r.update(func() { l.up, c.starting[slot] = ctx.Err() == nil, false })
 			},
+			calls:   func() bool { return c.heals || r.await(ctx, func() bool { return r.agree(c.connected) }) },
 			failed:  cancel,
 			refused: func() bool { return c.heals || r.stopHeals(ctx) },
 		})
@@ -154,13 +168,14 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 		_ = brick.Close() // the client has to repeat unanswered calls
 	}
 	r.lose(c, slot, l)
+	locks.end()
 	_ = conn.Close()
 	copying.Wait()
 }
 
 // lose prepares a client for the end of a link, or for a refusal. It kills a head that would be left without
-// its quorum. For any other head it waits until healers have lost this host's brick, and until the head
-// has stopped using eager locks. For the healer it waits until its other links have ended, too.
+// its quorum. For any other head it waits until healers have lost this host's brick, the remaining bricks
+// agree, and the head has stopped using eager locks. For the healer it waits until its other links have ended.
 func (r *replica) lose(c *client, slot int, l *link) {
 	var fatal bool
 	r.update(func() {
@@ -179,7 +194,7 @@ func (r *replica) lose(c *client, slot int, l *link) {
 		if c.heals {
 			return !slices.ContainsFunc(c.links[:], func(other *link) bool { return other != nil && other.up && other.round != c.round })
 		}
-		return r.healers == 0 || !r.degraded(c)
+		return (r.healers == 0 || !r.degraded(c)) && r.agree(r.expected(c))
 	})
 	if l != nil {
 		r.await(c.ctx, func() bool { return !c.eager || r.hasAll(c) })
@@ -203,14 +218,17 @@ func (r *replica) admit(c *client, slot int) (l *link) {
 }
 
 // dial connects to the brick of a replica.
-func (r *replica) dial(ctx context.Context, replica string, healer bool) (net.Conn, error) {
+func (r *replica) dial(ctx context.Context, replica string, purpose mirror.Purpose) (net.Conn, error) {
+	socket := r.brickSocket()
 	switch {
 	case replica != r.id:
-		return r.config.Dial(ctx, r.id, replica, healer)
-	case healer:
-		return new(net.Dialer).DialContext(ctx, "unix", r.healerSocket())
+		return r.config.Dial(ctx, r.id, replica, purpose)
+	case purpose == mirror.ForHealer:
+		socket = r.healerSocket()
+	case purpose == mirror.ForBacklog:
+		socket = r.backlogSocket()
 	}
-	return new(net.Dialer).DialContext(ctx, "unix", r.brickSocket())
+	return new(net.Dialer).DialContext(ctx, "unix", socket)
 }
 
 // watchSlot keeps track of whether the brick of a slot answers, until ctx ends.
@@ -238,7 +256,7 @@ func (r *replica) ping(ctx context.Context, slot int, replica string) error {
 	defer cancel(nil)
 	silent := time.AfterFunc(pingTimeout, func() { cancel(fmt.Errorf("no answer for %s", pingTimeout)) })
 	defer silent.Stop()
-	conn, err := r.dial(ctx, replica, false)
+	conn, err := r.dial(ctx, replica, mirror.ForClients)
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,9 @@ func TestMain(m *testing.M) {
 func requireEngine(t *testing.T) {
 	t.Helper()
 	testenv.Root(t)
-	testenv.Programs(t, "nfs-cp", "nfs-cat")
+	if os.Getenv("TARN_VM") == "" {
+		testenv.Programs(t, "nfs-cp", "nfs-cat")
+	}
 	testenv.Require(t, "GlusterFS", Check(t.Context()))
 	if os.Getenv(isolated) == "" {
 		testenv.Require(t, "a network namespace", errors.New("it cannot be created"))
@@ -79,6 +81,8 @@ type cluster struct {
 	conns map[[2]*host][]net.Conn
 	// noHealers are the hosts whose healers get no new connection to another host.
 	noHealers []*host
+	// tap sees the heads' calls to other hosts, and may change them.
+	tap func(call)
 }
 
 type host struct {
@@ -88,6 +92,8 @@ type host struct {
 	engine          *Engine
 	stop            func()
 
+	off         bool
+	older       bool // it does not know the question about its backlog
 	established bool
 	notOwner    bool // only the owner is told the root directory
 	service     *tarnv1.Endpoint
@@ -145,7 +151,7 @@ func (h *host) start() {
 	})
 	h.c.must(err)
 	h.c.mu.Lock()
-	h.engine = engine
+	h.engine, h.off = engine, false
 	h.c.mu.Unlock()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -153,18 +159,24 @@ func (h *host) start() {
 	h.stop = func() { cancel(); running.Wait() }
 }
 
-func (h *host) dial(ctx context.Context, _, to string, healer bool) (net.Conn, error) {
+func (h *host) dial(ctx context.Context, _, to string, purpose mirror.Purpose) (net.Conn, error) {
 	c := h.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at := slices.IndexFunc(c.hosts, func(h *host) bool { return h.id == to })
 	way := [2]*host{h, c.hosts[at]}
-	if c.cuts[way] || healer && slices.Contains(c.noHealers, h) {
+	if c.cuts[way] || h.off || way[1].off || purpose == mirror.ForHealer && slices.Contains(c.noHealers, h) {
 		return nil, errors.New("cut")
 	}
-	conn, err := way[1].engine.Connect(ctx, way[1].mount, healer)
+	if purpose == mirror.ForBacklog && way[1].older {
+		purpose = mirror.ForClients
+	}
+	conn, err := way[1].engine.Connect(ctx, way[1].mount, purpose)
 	if err == nil {
 		c.conns[way] = append(c.conns[way], conn)
+	}
+	if err == nil && c.tap != nil && purpose == mirror.ForClients {
+		conn = tapped(conn, c.tap)
 	}
 	return conn, err
 }
@@ -180,6 +192,25 @@ func (c *cluster) cutFrom(from, to *host) {
 }
 
 func (c *cluster) cut(a, b *host) { c.cutFrom(a, b); c.cutFrom(b, a) }
+
+// kill ends all connections of some hosts at one moment, and then their processes.
+func (c *cluster) kill(hosts ...*host) {
+	c.mu.Lock()
+	for _, h := range hosts {
+		h.off = true
+	}
+	for way, conns := range c.conns {
+		for _, conn := range conns {
+			if way[0].off || way[1].off {
+				conn.Close()
+			}
+		}
+	}
+	c.mu.Unlock()
+	for _, h := range hosts {
+		h.stop()
+	}
+}
 
 func (c *cluster) mend() {
 	c.mu.Lock()
@@ -204,9 +235,9 @@ func (h *host) as(state tarnv1.SlotState) *tarnv1.MirrorSlot {
 	return &tarnv1.MirrorSlot{ReplicaId: h.id, State: state}
 }
 
-// members returns the hosts that have a slot.
+// members returns the running hosts that have a slot.
 func (c *cluster) members() []*host {
-	return slices.DeleteFunc(slices.Clone(c.hosts), func(h *host) bool { at, _ := mirror.Slot(c.want.Mirror, h.id); return at < 0 })
+	return slices.DeleteFunc(slices.Clone(c.hosts), func(h *host) bool { at, _ := mirror.Slot(c.want.Mirror, h.id); return at < 0 || h.off })
 }
 
 // until passes the assignment to all members until a condition holds.
@@ -263,12 +294,16 @@ func (c *cluster) healed() {
 }
 
 // three starts a share with three empty bricks.
-func three(t *testing.T) (c *cluster, a, b, z *host) {
+func three(t *testing.T, prepare ...func(*cluster)) (c *cluster, a, b, z *host) {
 	c = newCluster(t, 3)
 	a, b, z = c.hosts[0], c.hosts[1], c.hosts[2]
+	for _, change := range prepare {
+		change(c)
+	}
 	c.change(2, a.as(complete), b.as(complete), z.as(complete))
 	c.serving()
 	c.connected()
+	c.healed()
 	return c, a, b, z
 }
 
@@ -279,7 +314,7 @@ func (c *cluster) connected() {
 		r := h.replica()
 		return r.holds(func() bool {
 			own := r.clients[partOwn]
-			return own != nil && own.serving && r.usable(own.connected) == slots
+			return own != nil && own.serving && r.usable(own.connected) == slots && own.eager
 		})
 	})
 }

@@ -63,6 +63,7 @@ func (r *replica) startHead(p part, c *client, v export.Volume) error {
 	if c.accept(listener, source.serve); err != nil {
 		return err
 	}
+	c.running.Go(func() { c.end(r.followPair(c)) })
 	v.Dir, v.Log, v.Namespace, v.AnyPort = c.path, c.log, c.in, r.config.AnyPort
 	v.ID, v.Name, v.Source = r.share, source.name, listener.Addr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 	if err := v.Start(c.ctx, rules, c.spawn); err != nil {

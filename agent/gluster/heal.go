@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"tarn/agent/mirror"
 )
 
 // A healer chooses its source once, and then copies block after block while clients write. If the source
@@ -68,7 +70,7 @@ func (r *replica) carryHealer(ctx context.Context, conn net.Conn) {
 		return
 	}
 	defer r.update(func() { r.healing-- })
-	brick, err := r.dial(ctx, r.id, false)
+	brick, err := r.dial(ctx, r.id, mirror.ForClients)
 	if err != nil {
 		return
 	}

@@ -40,15 +40,16 @@ func TestHealKeepsAWriteThatItsSourceMisses(t *testing.T) {
 	c.connected()
 	c.until("the heal begins", func() bool { return z.at("file", 0) == "new" })
 	c.cutFrom(z, a)
-	c.must(z.client().write(c.ctx, file, last, "end"))
-	if a.at("file", last) != "mid" {
-		t.Fatal("the write has reached the source of the heal")
-	}
+	// A write of z would miss the source of the heal. It has to wait until z is healed, or has that source again.
+	c.until("z stops, or is healed", func() bool { return !z.report.Writable || !b.lags(z) })
+	written, client := make(chan error, 1), z.client()
+	go func() { written <- client.write(c.ctx, file, last, "end") }()
 	c.until("the heal ends", func() bool {
 		healer := b.replica()
 		return !b.lags(z) || healer.holds(func() bool { return !healer.clients[partHealer].connected(2) })
 	})
 	c.mend()
+	c.must(<-written)
 	c.refuseHealers()
 	c.healed()
 	for _, h := range c.hosts {

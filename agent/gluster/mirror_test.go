@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/agent/mirror"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -35,7 +36,7 @@ func TestGrowReplaceAndShrinkUnderAWriter(t *testing.T) {
 	stop := c.keepWriting(a.client(), log)
 
 	c.change(1, a.as(complete), b.as(marking), old.as(marking))
-	if _, err := b.engine.Connect(c.ctx, b.mount, false); err == nil || !b.report.Ready || b.pid("brick-glusterfsd") != 0 || !a.lags(b) || !a.lags(old) {
+	if _, err := b.engine.Connect(c.ctx, b.mount, mirror.ForClients); err == nil || !b.report.Ready || b.pid("brick-glusterfsd") != 0 || !a.lags(b) || !a.lags(old) {
 		t.Fatalf("while marking: Connect returns %v, and the reports are %v and %v", err, a.report, b.report)
 	}
 	c.change(1, a.as(complete), b.as(filling), old.as(filling))
@@ -112,8 +113,9 @@ func TestClientsWaitForAQuorumAndReadNothingOld(t *testing.T) {
 	c.mend()
 	c.cut(z, a)
 	c.cutFrom(b, z)
-	z.reads("file", file, "two")
+	z.waitsForTheThird()
 	c.mend()
+	z.reads("file", file, "two")
 	written := stop()
 	c.healed()
 	for _, h := range c.hosts {
@@ -144,20 +146,11 @@ func TestWritesPastABrickAreReadEverywhere(t *testing.T) {
 	b.reads("first", files["one way"], "new")
 
 	c.cut(a, z)
-	c.until("both cuts", func() bool {
-		r := z.replica()
-		return r.holds(func() bool { return r.clients[partOwn].links[0] == nil })
-	})
-	z.reads("second", files["both ways"], "old")
+	c.until("both cuts", func() bool { return !z.report.Writable })
+	z.waitsForTheThird()
 	c.must(a.client().write(c.ctx, files["both ways"], 0, "new"))
-	z.reads("second", files["both ways"], "new")
 	b.reads("second", files["both ways"], "new")
-	third := a.create("third", "new")
-	b.reads("third", third, "new")
-	// A lookup needs a quorum of bricks that have the file, so z can only fail.
-	if got, err := z.client().read(c.ctx, third); err == nil && got != "new" {
-		t.Errorf("a file that was created past z reads %q there", got)
-	}
+	b.reads("third", a.create("third", "new"), "new")
 	z.stores("first", "old")
 	z.stores("second", "old")
 }
@@ -193,7 +186,7 @@ func TestBarrierAndHungBrick(t *testing.T) {
 	b.stores("file", "late")
 
 	// The head has opened the file again on b's new brick, and now needs that one.
-	c.cut(a, z)
+	c.cutFrom(a, z)
 	c.must(client.write(c.ctx, file, 0, "last"))
 	b.stores("file", "last")
 }

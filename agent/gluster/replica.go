@@ -52,6 +52,7 @@ type replica struct {
 	log                   *slog.Logger
 	id, share, mountpoint string
 	dir, logs             string // below runRoot, and below the data directory
+	outdated              outdated
 
 	// These belong to the Engine.
 	stop     context.CancelFunc // nil until run is called
@@ -73,6 +74,7 @@ type replica struct {
 	answering  [slots]string // the replica whose brick answers in each slot
 	settled    [slots]bool   // it has done so for settleTime
 	late       [slots]bool   // its answer to the last ping is late
+	pairs      [slots]pair   // by the slot that is absent
 	clients    map[part]*client
 	healers    int              // the connections of all hosts' healers to the brick
 	healing    int              // those of them that are past calmTime
@@ -137,6 +139,7 @@ func (r *replica) run(ctx context.Context) {
 	others.Go(func() { r.trimLogs(rest) })
 	for i := range slots {
 		others.Go(func() { r.watchSlot(rest, i) })
+		others.Go(func() { r.watchPair(rest, i) })
 	}
 	heads.Go(func() { r.keep(ctx, partOwn, func() bool { return r.mayServe() && r.port != 0 }, r.runOwnHead) })
 	heads.Go(func() {
@@ -268,13 +271,15 @@ func (r *replica) reached(slot int) bool { return r.inUse(slot) && r.answering[s
 
 func (r *replica) quorum() int { return int(r.want.GetMirror().GetQuorum()) }
 
-func (r *replica) hasQuorum() bool { return r.inUse(r.slot) && r.usable(r.reached) >= r.quorum() }
+func (r *replica) hasQuorum() bool {
+	return r.inUse(r.slot) && r.usable(r.reached) >= r.quorum() && r.pairOf(r.reached).differs == nil
+}
 
 func (r *replica) shouldServe() bool { return r.state(r.slot) == complete && !r.want.GetSuspended() }
 
 // mayServe reports whether heads may run. The first waits for the root directory's owner and mode.
 func (r *replica) mayServe() bool {
-	return r.shouldServe() && r.ready && r.hasQuorum() && (len(r.heads()) > 0 || !r.rootPending())
+	return r.shouldServe() && r.ready && r.hasQuorum() && (len(r.heads()) > 0 || !r.rootPending() && r.agree(r.reached))
 }
 
 func (r *replica) needsHealer() bool {

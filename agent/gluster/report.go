@@ -105,7 +105,10 @@ func (r *replica) fault() *tarnv1.ReplicaError {
 	}
 	failed := part(slices.IndexFunc(r.failures[:], func(f failure) bool { return f.err != nil && time.Since(f.since) > tolerance }))
 	idle := time.Since(r.lastServed) > tolerance
-	switch {
+	switch differs := r.pairOf(r.reached).differs; {
+	case idle && failed != partBrick && differs != nil:
+		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE, r.lastServed, fmt.Sprintf(
+			"clients wait, since only two bricks are reached, and %v: start the missing host, or replace it with `tarn host replace`", differs))
 	case idle && failed != partBrick && !r.hasQuorum():
 		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE, r.lastServed, fmt.Sprintf(
 			"the replica reaches %d of the %d bricks that it needs to serve clients: check the other hosts with `tarn host list`", r.usable(r.reached), r.quorum()))

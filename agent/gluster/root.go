@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tarn/agent/mirror"
 	"tarn/agent/netns"
 	"tarn/internal/durable"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -62,6 +63,7 @@ func (r *replica) changeRoot(ctx context.Context) (err error) {
 	defer t.close()
 	var volfile string
 	var bricks [slots]string
+	var locks heldLocks
 	socket := func(slot int) string { return fmt.Sprint(t.path, "-", slot) }
 	r.locked(func() {
 		n := 0
@@ -74,7 +76,7 @@ func (r *replica) changeRoot(ctx context.Context) (err error) {
 	})
 	for i, replica := range bricks {
 		if replica != "" {
-			err = errors.Join(err, t.listen(socket(i), func(conn net.Conn) { r.forward(t.ctx, conn, replica) }))
+			err = errors.Join(err, t.listen(socket(i), func(conn net.Conn) { r.forward(t.ctx, conn, replica, locks.newLink(r.share, i)) }))
 		}
 	}
 	if err != nil {
@@ -84,14 +86,15 @@ func (r *replica) changeRoot(ctx context.Context) (err error) {
 }
 
 // forward copies between a connection and a replica's brick until either ends.
-func (r *replica) forward(ctx context.Context, conn net.Conn, replica string) {
-	brick, err := r.dial(ctx, replica, false)
+func (r *replica) forward(ctx context.Context, conn net.Conn, replica string, locks *linkLocks) {
+	brick, err := r.dial(ctx, replica, mirror.ForClients)
 	if err != nil {
 		return
 	}
 	var copying sync.WaitGroup
-	splice(&copying, conn, brick, spliceEvents{
-		accepted: func() {}, failed: func() { _, _ = conn.Close(), brick.Close() }, refused: func() bool { return r.stopHeals(ctx) },
+	splice(&copying, conn, brick, locks, spliceEvents{
+		calls:    func() bool { return r.await(ctx, func() bool { return r.agree(r.reached) }) },
+		accepted: func() {}, failed: func() { locks.end(); _, _ = conn.Close(), brick.Close() }, refused: func() bool { return r.stopHeals(ctx) },
 	})
 	copying.Wait()
 }

@@ -20,6 +20,10 @@ const (
 	fileProgram = 1298437
 	procOpen    = 11
 	procWrite   = 13
+	// Each of these is followed by its variant for an open file.
+	procInodeLock = 29
+	procEntryLock = 31
+	procXattrop   = 33
 
 	dumpProgram = 123451501
 	procPing    = 2

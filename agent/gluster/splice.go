@@ -17,13 +17,15 @@ const spliceBuffer = 128 << 10
 type spliceEvents struct {
 	// accepted is called once the brick has accepted the client, and failed when a direction ends.
 	accepted, failed func()
+	// calls is called before each call about a file. If it returns false, the brick never gets that.
+	calls func() bool
 	// refused is called before the client learns that the brick could not store a change. If it returns
 	// false, the client never does.
 	refused func() bool
 }
 
-// splice copies between a client and a brick, and closes neither.
-func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, on spliceEvents) {
+// splice copies between a client and a brick, and closes neither. locks is nil for a healer.
+func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, locks *linkLocks, on spliceEvents) {
 	var login atomic.Int64 // the id of the call that ends the handshake
 	var writes pendingWrites
 	login.Store(-1)
@@ -34,7 +36,11 @@ func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, on spliceEvent
 			if c.program == handshakeProgram && c.procedure == procSetVolume {
 				login.Store(int64(c.xid))
 			}
+			if c.program == fileProgram && !on.calls() {
+				return false
+			}
 			writes.add(c)
+			locks.called(c)
 			reopenForWriting(c)
 			return true
 		})
@@ -45,13 +51,21 @@ func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, on spliceEvent
 			record, err := readRecord(brick)
 			r, isReply := decodeReply(record)
 			done = isReply && int64(r.xid) == login.Load()
-			if err != nil || done && r.result < 0 || writeRecord(client, record) != nil {
+			if err != nil || done && r.result < 0 {
+				return
+			}
+			if done {
+				on.accepted() // before the client can use the brick
+			}
+			if writeRecord(client, record) != nil {
 				return
 			}
 		}
-		on.accepted()
 		copyRecords(client, brick, func(record decoder) bool {
 			r, isReply := decodeReply(record)
+			if isReply {
+				locks.answered(r)
+			}
 			return !isReply || !writes.refusedBy(r) || on.refused()
 		})
 	})

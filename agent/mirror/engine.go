@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"net"
+	"net/url"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -27,15 +28,34 @@ type Engine interface {
 	// process has left. It keeps the data. An unknown mountpoint is no error.
 	Remove(ctx context.Context, mountpoint string) error
 
-	// Connect opens a connection to a replica's brick, for the engine of another host. healer says
-	// that the connection is for repairs, and not for the calls of clients.
-	Connect(ctx context.Context, mountpoint string, healer bool) (net.Conn, error)
+	// Connect opens a connection to a replica's brick, for the engine of another host.
+	Connect(ctx context.Context, mountpoint string, purpose Purpose) (net.Conn, error)
+}
+
+// Purpose is the use of a connection to a brick. An older host takes one that it does not know for ForClients.
+type Purpose string
+
+// The purposes. In a request of the relay, each is a parameter with the value true.
+const (
+	ForClients Purpose = "clients"
+	ForHealer  Purpose = "healer"
+	// ForBacklog reaches the brick's host, which records and tells whether another brick is outdated.
+	ForBacklog Purpose = "backlog"
+)
+
+func purposeOf(query url.Values) Purpose {
+	for _, p := range []Purpose{ForHealer, ForBacklog} {
+		if query.Get(string(p)) == "true" {
+			return p
+		}
+	}
+	return ForClients
 }
 
 // Dialer opens a connection from the engine of the local replica from to the brick of the replica to
 // on another host. It fails unless that brick runs. The connection fails within Timeout when the
-// other host is lost. healer is passed on to Engine.Connect.
-type Dialer func(ctx context.Context, from, to string, healer bool) (net.Conn, error)
+// other host is lost. purpose is passed on to Engine.Connect.
+type Dialer func(ctx context.Context, from, to string, purpose Purpose) (net.Conn, error)
 
 // Slot returns the index and the state of a replica's slot; -1 if it has none.
 func Slot(m *tarnv1.Mirror, replicaID string) (int, tarnv1.SlotState) {

@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strconv"
 )
 
 // An engine in the helper has no network and no certificate. It reaches other hosts through a Unix
@@ -29,7 +28,7 @@ func (r *Relay) ServeHelper(ctx context.Context, dataDir string) error {
 	}
 	server := &http.Server{ReadHeaderTimeout: Timeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		query := req.URL.Query()
-		remote, err := r.Dial(req.Context(), query.Get("from"), query.Get("to"), query.Get("healer") == "true")
+		remote, err := r.Dial(req.Context(), query.Get("from"), query.Get("to"), purposeOf(query))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 			return
@@ -47,14 +46,14 @@ func (r *Relay) ServeHelper(ctx context.Context, dataDir string) error {
 
 // DialAgent returns the Dialer of an engine in the helper, for the agent with this data directory.
 func DialAgent(dataDir string) Dialer {
-	return func(ctx context.Context, from, to string, healer bool) (net.Conn, error) {
+	return func(ctx context.Context, from, to string, purpose Purpose) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, Timeout+Timeout/3) // the agent's own error says more
 		defer cancel()
 		conn, err := new(net.Dialer).DialContext(ctx, "unix", localSocket(dataDir))
 		if err != nil {
 			return nil, fmt.Errorf("reach the agent: %w", err)
 		}
-		if err := upgrade(ctx, conn, url.Values{"from": {from}, "to": {to}, "healer": {strconv.FormatBool(healer)}}); err != nil {
+		if err := upgrade(ctx, conn, url.Values{"from": {from}, "to": {to}, string(purpose): {"true"}}); err != nil {
 			_ = conn.Close()
 			return nil, err
 		}

@@ -56,7 +56,7 @@ func (r *Relay) replica(id string) (*Replica, error) {
 }
 
 // Dial is the Dialer of an engine in this process.
-func (r *Relay) Dial(ctx context.Context, from, to string, healer bool) (net.Conn, error) {
+func (r *Relay) Dial(ctx context.Context, from, to string, purpose Purpose) (net.Conn, error) {
 	replica, err := r.replica(from)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (r *Relay) Dial(ctx context.Context, from, to string, healer bool) (net.Con
 	if err != nil {
 		return nil, err
 	}
-	query := url.Values{"from": {from}, "to": {to}, "leaving": {strconv.FormatBool(leaving)}, "healer": {strconv.FormatBool(healer)}}
+	query := url.Values{"from": {from}, "to": {to}, "leaving": {strconv.FormatBool(leaving)}, string(purpose): {"true"}}
 	if err := errors.Join(failFast(conn), upgrade(ctx, conn, query)); err != nil {
 		_ = conn.Close()
 		return nil, fmt.Errorf("reach the brick at %s: %w", slot.GetAddress(), err)
@@ -145,7 +145,7 @@ func (r *Relay) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, errNotAdmitted.Error(), http.StatusForbidden)
 		return
 	}
-	brick, err := replica.cfg.Engine.Connect(req.Context(), replica.state().mountpoint, query.Get("healer") == "true")
+	brick, err := replica.cfg.Engine.Connect(req.Context(), replica.state().mountpoint, purposeOf(query))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

@@ -22,7 +22,7 @@ const (
 // echoEngine has bricks that send back their input.
 type echoEngine struct{ Engine }
 
-func (echoEngine) Connect(context.Context, string, bool) (net.Conn, error) {
+func (echoEngine) Connect(context.Context, string, Purpose) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	go func() { _, _ = io.Copy(theirs, theirs) }()
 	return ours, nil
@@ -60,7 +60,7 @@ func (p *pair) members(state tarnv1.SlotState) *tarnv1.Assignment {
 
 func echoes(t *testing.T, dial Dialer) net.Conn {
 	t.Helper()
-	conn, err := dial(t.Context(), "here", "there", false)
+	conn, err := dial(t.Context(), "here", "there", ForClients)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func ends(t *testing.T, conn net.Conn) {
 
 func refused(t *testing.T, p *pair, why string) {
 	t.Helper()
-	if _, err := p.near.Dial(t.Context(), "here", "there", false); err == nil || !strings.Contains(err.Error(), "403") {
+	if _, err := p.near.Dial(t.Context(), "here", "there", ForClients); err == nil || !strings.Contains(err.Error(), "403") {
 		t.Errorf("%s: %v", why, err)
 	}
 }
@@ -129,7 +129,7 @@ func TestHelperDialsThroughTheAgent(t *testing.T) {
 	served := make(chan error, 1)
 	go func() { served <- p.near.ServeHelper(ctx, dir) }()
 	for { // until the socket listens
-		if _, err := DialAgent(dir)(ctx, "here", "unknown", false); strings.Contains(err.Error(), "no member") {
+		if _, err := DialAgent(dir)(ctx, "here", "unknown", ForClients); strings.Contains(err.Error(), "no member") {
 			break
 		} else if len(served) > 0 {
 			t.Fatal(<-served)

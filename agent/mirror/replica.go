@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -14,6 +15,7 @@ import (
 
 	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // Config configures a Replica. All fields are required.
@@ -23,6 +25,8 @@ type Config struct {
 	Dataset replicate.Config
 	Engine  Engine
 	Relay   *Relay
+	// ZFS is nil for other storage.
+	ZFS *zfs.Host
 	// LeaseEnd returns the end of the lease for the service address, and whether it is held now.
 	LeaseEnd func() (time.Duration, bool)
 	// NoteClients records the clients that are connected to the service address here. FormerClients
@@ -46,10 +50,11 @@ const (
 // active replica without copies, whose export is the engine. Run is called once; all other methods are
 // safe for concurrent use.
 type Replica struct {
-	cfg     Config
-	worker  *replicate.Worker
-	inbound inbound
-	wake    chan struct{}
+	cfg      Config
+	worker   *replicate.Worker
+	inbound  inbound
+	wake     chan struct{}
+	unlogged atomic.Bool // see MirrorReport.attributes_unlogged
 
 	// calling is held during calls of the engine, so that no Apply overtakes a Remove.
 	calling sync.Mutex
@@ -111,6 +116,7 @@ func (r *Replica) Run(ctx context.Context) error {
 	group, running := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.worker.Run(running) })
 	group.Go(func() error { return r.follow(running) })
+	group.Go(func() error { return r.keepDurable(running) })
 	err := group.Wait()
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
@@ -182,6 +188,9 @@ func (r *Replica) apply(ctx context.Context) {
 			Since: cmp.Or(s.engine.GetError().GetSince(), timestamppb.Now()), Retrying: true,
 		}}
 	}
+	if report.GetMirror() != nil {
+		report.Mirror.AttributesUnlogged = r.unlogged.Load()
+	}
 	if clients := report.GetMirror().GetClients(); len(clients) > 0 {
 		r.cfg.NoteClients(clients)
 		report.Mirror.Clients = nil
@@ -246,7 +255,10 @@ func (r *Replica) publish() {
 type mount struct{ *Replica }
 
 // Apply implements replicate.Exporter.
-func (m mount) Apply(_ context.Context, mountpoint string, _ *tarnv1.Exports, _ bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
+func (m mount) Apply(ctx context.Context, mountpoint string, _ *tarnv1.Exports, _ bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
+	if m.state().mountpoint != mountpoint {
+		m.makeDurable(ctx)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mountpoint = mountpoint

@@ -10,7 +10,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/mirror"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // mirror handles the verbs of the engine of writable shares. Their only argument is the mountpoint of
@@ -34,8 +36,12 @@ func (s *Server) mirror(ctx context.Context, conn *net.UnixConn, asked call) (ch
 		changes, err = true, engine.Remove(ctx, asked.Args[0])
 	case verbMirrorApply: // it is repeated every second, so the engine logs the changes itself
 		a.Report, err = s.applyMirror(ctx, asked)
-	case verbMirrorConnect, verbMirrorHeal:
-		return false, s.connectBrick(ctx, conn, asked.Args[0], asked.Verb == verbMirrorHeal)
+	case verbMirrorConnect:
+		return false, s.connectBrick(ctx, conn, asked.Args[0], mirror.ForClients)
+	case verbMirrorHeal:
+		return false, s.connectBrick(ctx, conn, asked.Args[0], mirror.ForHealer)
+	case verbMirrorBacklog:
+		return false, s.connectBrick(ctx, conn, asked.Args[0], mirror.ForBacklog)
 	}
 	if err != nil {
 		return changes, err
@@ -56,8 +62,8 @@ func (s *Server) applyMirror(ctx context.Context, asked call) ([]byte, error) {
 }
 
 // connectBrick hands the agent a connection to a brick, so that its data do not pass through the helper.
-func (s *Server) connectBrick(ctx context.Context, conn *net.UnixConn, mountpoint string, healer bool) error {
-	brick, err := s.config.Mirror.Connect(ctx, mountpoint, healer)
+func (s *Server) connectBrick(ctx context.Context, conn *net.UnixConn, mountpoint string, purpose mirror.Purpose) error {
+	brick, err := s.config.Mirror.Connect(ctx, mountpoint, purpose)
 	if err != nil {
 		return err
 	}
@@ -104,12 +110,20 @@ func (m Mirror) Remove(ctx context.Context, mountpoint string) error {
 }
 
 // Connect implements mirror.Engine.
-func (m Mirror) Connect(ctx context.Context, mountpoint string, healer bool) (net.Conn, error) {
-	asked := call{Verb: verbMirrorConnect, Args: []string{mountpoint}}
-	if healer {
-		asked.Verb = verbMirrorHeal
+func (m Mirror) Connect(ctx context.Context, mountpoint string, purpose mirror.Purpose) (net.Conn, error) {
+	switch purpose {
+	case mirror.ForHealer:
+		return m.connect(ctx, verbMirrorHeal, mountpoint)
+	case mirror.ForBacklog:
+		if conn, err := m.connect(ctx, verbMirrorBacklog, mountpoint); !errors.Is(err, zfs.ErrPermission) { // the refusal of an older helper
+			return conn, err
+		}
 	}
-	conn, err := m.Client.ask(ctx, asked)
+	return m.connect(ctx, verbMirrorConnect, mountpoint)
+}
+
+func (m Mirror) connect(ctx context.Context, verb, mountpoint string) (net.Conn, error) {
+	conn, err := m.Client.ask(ctx, call{Verb: verb, Args: []string{mountpoint}})
 	if err != nil {
 		return nil, err
 	}

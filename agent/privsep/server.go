@@ -196,7 +196,7 @@ func (s *Server) handle(ctx context.Context, conn *net.UnixConn, asked call, fil
 		return s.tool(ctx, conn, asked, files)
 	case verbDeadman:
 		return true, s.deadman(ctx, conn, asked, files)
-	case verbMirrorCheck, verbMirrorApply, verbMirrorRemove, verbMirrorConnect, verbMirrorHeal:
+	case verbMirrorCheck, verbMirrorApply, verbMirrorRemove, verbMirrorConnect, verbMirrorHeal, verbMirrorBacklog:
 		return s.mirror(ctx, conn, asked)
 	}
 	a, changes, err := s.service(ctx, asked)

@@ -53,6 +53,7 @@ const (
 	verbMirrorRemove  = "mirror-remove"  // args: mountpoint
 	verbMirrorConnect = "mirror-connect" // args: mountpoint; the answer has one file
 	verbMirrorHeal    = "mirror-heal"    // as verbMirrorConnect, for a healer
+	verbMirrorBacklog = "mirror-backlog" // as verbMirrorConnect, for a question about the backlog
 )
 
 // classes are the errors that keep their identity across the socket, by their name on the wire.

@@ -95,6 +95,8 @@ func (s *replicas) newRecovery(ctx context.Context, req *tarnv1.RecoverSharesReq
 		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("the method is served when all control-plane nodes and the receiving agent are upgraded"))
 	case req.GetAt() != nil && !raftfsm.KeepsBackups(r.from):
 		return nil, gate.Invalid("at", "needs an upgrade of tarn on %s", r.from.GetName())
+	case req.GetWithoutHistory() && (r.v.CommandVersion() < raftfsm.Version11 || r.from.GetCapabilities()[raftfsm.ArrivalCapability] != "true"):
+		return nil, gate.Invalid("without_history", "needs an upgrade of tarn on %s and on all control-plane nodes", r.from.GetName())
 	case r.toPool != "" && !recovery.HasPool(r.to, r.toPool) || intoPool != "" && intoPool != r.toPool:
 		return nil, gate.Invalid("to_host", "%s has no pool %s, or the dataset is on another; `tarn pool list` has the names", r.to.GetName(), r.toPool)
 	}

@@ -36,7 +36,7 @@ const (
 // kinds lists all kinds, the most important first.
 var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, critical, "TarnNoLeader", "TarnNoLeader"},
-	{tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN, critical, "TarnZoneDown", "Lost zone"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_ZONE_DOWN, critical, AnyAlert, "Lost zone"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, critical, "TarnUnknownReplicas", "TarnUnknownReplicas"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, critical, "TarnShareNotServed", "TarnShareNotServed"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED, critical, "TarnAutoFailoverBlocked", "TarnAutoFailoverBlocked"},
@@ -64,6 +64,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, warning, "TarnReplicaLagging", "TarnReplicaLagging"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_POOL_NEARLY_FULL, warning, "TarnPoolNearlyFull", "TarnPoolNearlyFull"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_POOL_ERRORS, warning, AnyAlert, "Damaged data"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_WRITES_NOT_DURABLE, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SCRUB_OVERDUE, warning, AnyAlert, "Overdue scrub"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_BACKUP_OVERDUE, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_AUTHORITY_ENDS, warning, AnyAlert, "TarnCertificateEnds"},

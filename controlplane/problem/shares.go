@@ -82,6 +82,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 		t.checkReplicaError(s, r, report.GetError())
 	}
 	t.checkRulesAndSnapshots(s, r, report)
+	t.checkDurability(s, r, report)
 	if host, _ := t.View.Host(r.GetHostId()); raftfsm.IsBackup(s) && !raftfsm.IsMember(s) && !raftfsm.KeepsBackups(host) {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn host list", code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED}
 		t.addProblem(f, "%s is not updated: the agent of its host is too old for backups. Upgrade tarn there; `tarn host list` shows the versions.", t.replicaText(s, r))
@@ -93,6 +94,19 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	if (!active || raftfsm.Mirrored(s)) && t.Leads {
 		t.checkLag(s, r, report)
 	}
+}
+
+// checkDurability adds a problem for a brick whose pool keeps extended attributes out of its intent log.
+func (t *tally) checkDurability(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
+	if !report.GetMirror().GetAttributesUnlogged() {
+		return
+	}
+	f, advice := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_WRITES_NOT_DURABLE, about: aboutReplica(s, r), command: "tarn replica show " + r.GetId()}, "Ask the operator"
+	if host, _ := t.View.Host(r.GetHostId()); t.Who.IsOperator() {
+		f.command = "zpool set feature@zilsaxattr=enabled " + display.ShellWord(r.GetPool())
+		advice = "Run `" + f.command + "` on " + host.GetName() + "; it needs OpenZFS 2.2"
+	}
+	t.addProblem(f, "%s can lose acknowledged writes in a power cut: its pool lacks the feature zilsaxattr, or has refused sync=always. %s.", t.replicaText(s, r), advice)
 }
 
 // lastReport returns the last report about a replica, or nil if its host is silent or has restarted

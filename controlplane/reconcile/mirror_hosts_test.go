@@ -39,6 +39,7 @@ type simBrick struct {
 	since     [raftfsm.MirrorSlots]time.Time
 	snapshots map[string]writes
 	leaseEnd  time.Time
+	outdated  string // the replica that its host has recorded as such
 }
 
 func newMirrorWorld(t fataler, names ...string) *mirrorWorld {
@@ -134,7 +135,51 @@ func (w *mirrorWorld) links(b *simBrick) map[int]*simBrick {
 }
 
 func (w *mirrorWorld) serves(b *simBrick) bool {
-	return b.state() == raftfsm.SlotComplete && !b.a.GetSuspended() && len(w.links(b)) >= int(b.a.GetMirror().GetQuorum())
+	return b.state() == raftfsm.SlotComplete && !b.a.GetSuspended() && len(w.links(b)) >= int(b.a.GetMirror().GetQuorum()) && w.agree(b)
+}
+
+// agree has two bricks record the third as outdated. They refuse if one of them is.
+func (w *mirrorWorld) agree(b *simBrick) bool {
+	links, all := w.links(b), b.a.GetMirror().GetSlots()
+	at := slices.Sorted(maps.Keys(links))
+	filling := func(s *tarnv1.MirrorSlot) bool { return s.GetState() == raftfsm.SlotFilling }
+	if len(at) != 2 || b.a.GetMirror().GetQuorum() == 1 || slices.ContainsFunc(all, filling) || all[at[0]].GetPartial() || all[at[1]].GetPartial() {
+		return true
+	}
+	if links[at[0]] == b {
+		slices.Reverse(at)
+	}
+	for i, slot := range at {
+		l, other := links[slot], at[1-i]
+		known := l.a.GetMirror().GetSlots()
+		if absent := known[3-slot-other].GetReplicaId(); l.outdated != absent || absent == "" {
+			if l.outdated == known[other].GetReplicaId() || len(l.blames[other]) > 0 {
+				return false
+			}
+			l.outdated = absent
+		}
+	}
+	return true
+}
+
+// source reports whether GlusterFS would read from a brick: none of the others has recorded that it lacks a write.
+func source(links map[int]*simBrick, slot int) bool {
+	return !slices.ContainsFunc(slices.Collect(maps.Values(links)), func(l *simBrick) bool { return len(l.blames[slot]) > 0 })
+}
+
+// dieInPreOp lets a host die in a write whose record has reached only the brick of another host.
+func (w *mirrorWorld) dieInPreOp(host, reached string) {
+	for _, b := range w.allBricks() {
+		links := w.links(b)
+		for _, to := range links {
+			for i := range to.blames {
+				if b.host == host && to.host == reached && links[i] == nil && len(w.acked) > 0 && to.data[1] && w.serves(b) {
+					to.blame(i, writes{1: true}, w.now)
+				}
+			}
+		}
+	}
+	w.dead[host] = true
 }
 
 func (w *mirrorWorld) hasAddress(b *simBrick) bool {
@@ -177,6 +222,9 @@ func (w *mirrorWorld) heal(b *simBrick) {
 			for _, other := range links {
 				delete(other.blames[i], n)
 			}
+		}
+		if source(links, i) && b.outdated == links[i].a.GetReplicaId() {
+			b.outdated = ""
 		}
 	}
 }
@@ -282,18 +330,29 @@ func (w *mirrorWorld) checkMirror() {
 		if w.hasAddress(b) {
 			addresses++
 		}
-		if !w.serves(b) {
-			continue
-		}
-		links := slices.Collect(maps.Values(w.links(b)))
-		for _, n := range w.acked {
-			if !slices.ContainsFunc(links, func(l *simBrick) bool { return l.data[n] }) {
-				w.t.Fatalf("host %s serves without write %d; its mirror is %v", b.host, n, b.a.GetMirror())
-			}
+		if w.serves(b) {
+			w.checkReads(b)
 		}
 	}
 	if addresses > 1 {
 		w.t.Fatalf("the service address is on %d hosts", addresses)
+	}
+}
+
+// checkReads takes all writes for those of one file. It needs a source, and each source must have them all.
+func (w *mirrorWorld) checkReads(b *simBrick) {
+	w.t.Helper()
+	links, sources := w.links(b), 0
+	for i, l := range links {
+		if !source(links, i) {
+			continue
+		}
+		if sources++; len(l.data) != len(w.acked) {
+			w.t.Fatalf("host %s reads from %s, which has %d of %d writes; its mirror is %v", b.host, l.host, len(l.data), len(w.acked), b.a.GetMirror())
+		}
+	}
+	if sources == 0 {
+		w.t.Fatalf("host %s serves from bricks that each lack a write; its mirror is %v", b.host, b.a.GetMirror())
 	}
 }
 

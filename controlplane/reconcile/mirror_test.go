@@ -35,7 +35,7 @@ func (w *mirrorWorld) disturbMirror(t *rapid.T, i int) {
 	host, other := rapid.SampledFrom(w.names).Draw(t, "host"), rapid.SampledFrom(w.names).Draw(t, "other")
 	some := rapid.SampledFrom(w.fsm.View().ReplicasOfShare("s")).Draw(t, "replica")
 	// The state machine refuses the requests that do not fit the moment.
-	switch rapid.SampledFrom([]string{"grow", "grow", "grow", "replace", "replace", "delete", "kill", "deaf", "cut", "mend", "mend", "leader", "snapshot"}).Draw(t, "event") {
+	switch rapid.SampledFrom([]string{"grow", "grow", "grow", "replace", "replace", "delete", "kill", "swap", "swap", "deaf", "cut", "mend", "mend", "leader", "snapshot"}).Draw(t, "event") {
 	case "grow":
 		_ = w.grow(host, other)
 	case "replace":
@@ -44,6 +44,10 @@ func (w *mirrorWorld) disturbMirror(t *rapid.T, i int) {
 		_ = w.command(deleteOf(some))
 	case "kill":
 		w.dead[host] = true
+	case "swap":
+		w.dieInPreOp(host, other)
+		w.checkMirror()
+		w.dead = map[string]bool{host: true}
 	case "deaf":
 		w.deaf[host] = true
 	case "cut":
@@ -255,7 +259,12 @@ func TestDrainLeavesTheLastQuorumAlone(t *testing.T) {
 	w.run(time.Minute)
 	w.drain("c")
 	w.runWith(time.Minute, w.write)
-	if !w.serves(w.bricks[w.replicaOn("s", "b").GetId()]) {
+	good := w.bricks[w.replicaOn("s", "b").GetId()]
+	if len(w.links(good)) != 2 || w.serves(good) {
+		t.Errorf("want two bricks that wait for a third: %v", w.share().GetMirror())
+	}
+	w.drain("a")
+	if w.run(time.Minute); !w.serves(good) {
 		t.Errorf("the share is not served: %v", w.share().GetMirror())
 	}
 }
@@ -340,7 +349,7 @@ func TestRestoredMirror(t *testing.T) {
 		}
 		w.must(forcedDeletion(stale))
 		w.run(time.Minute)
-		if left := w.fsm.View().ReplicasOfShare("s"); len(left) != 1 || !w.serves(w.bricks[left[0].GetId()]) {
+		if left := w.fsm.View().ReplicasOfShare("s"); len(left) != 1 || !w.serves(w.bricks[left[0].GetId()]) || len(w.aside) != 2 {
 			t.Errorf("%d replicas are left: %v", len(left), w.share())
 		}
 	})

@@ -48,7 +48,7 @@ func TestWritable(t *testing.T) {
 }
 
 // series causes faults one after the other, without time to heal between them. So only during the first
-// must the majority go on: later ones may hit the only brick that is up to date.
+// must the majority go on: after later ones, clients may wait for an outdated brick to be healed.
 func (m *mirrored) series(all []strike) {
 	m.t.Helper()
 	for i, s := range all {

@@ -187,6 +187,9 @@ func (m *mirrored) read(ctx context.Context, c *mountClient, mount *nfs.Hard, ch
 	}
 	content, err := mount.Read(ctx, name)
 	if err != nil && !errors.Is(err, nfs.NotFound) {
+		if ctx.Err() == nil {
+			m.t.Errorf("%s %s answers a read of %s with: %v", time.Now().Format(time.StampMilli), c.name, name, err)
+		}
 		return fmt.Errorf("read: %w", err)
 	}
 	if stale := check(name, content); stale != nil {

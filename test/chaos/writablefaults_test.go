@@ -102,6 +102,9 @@ func (m *mirrored) partition(s strike, hosts []string) (back undo, spared []stri
 			m.cutOff[host], spared = time.Now(), append(spared, host)
 		}
 	}
+	if len(spared) == 0 { // of two hosts that have lost only each other, one is outdated and waits
+		spared = []string{x, y}
+	}
 	if len(spared) == len(hosts) {
 		spared = append(spared, atAddress)
 	}

@@ -63,6 +63,7 @@ var suites = []suite{
 	chaos("chaos-tree", step{run: "TestChaosOfATree", args: "-chaos 3m"}),
 	chaos("chaos-backup", step{run: "TestChaosOfABackup", args: "-chaos 3m"}),
 	chaos("writable", step{run: "TestWritable"}),
+	onHost("schedules", step{packages: "./agent/gluster", run: "TestHostsFailInAnyOrder", flags: "-parallel 3 -timeout 1h", args: "-schedules 100"}),
 	servers("clients", "TestClientsWait"),
 	servers("upgrade", "TestUpgrade"),
 	servers("witness", "TestWitness"),
@@ -70,6 +71,7 @@ var suites = []suite{
 	servers("pools", "TestPools"),
 	servers("backup", "TestBackup"),
 	servers("years", "TestYears"),
+	servers("writable", "TestWritablePowerCuts"),
 	servers("disk", "TestDiskAlone"),
 	{name: "random", fresh: true, steps: []step{
 		{name: "properties", packages: seeded, short: true, env: "RAPID_CHECKS=500", flags: "-p 3 -parallel 4"},
@@ -103,7 +105,7 @@ var (
 		"TestChangeAmongMany", "TestManySharesDrained", "TestManilaSpeed", "TestWritableSpeed", "TestWritablePauses", "TestRecordRelease",
 	}
 	// parts are run by another test, in a process of their own.
-	parts = []string{"TestInsideZFSFuse"}
+	parts = []string{"TestInsideZFSFuse", "TestBetweenPowerCuts"}
 )
 
 // basics are the suites that every large change runs. They take half an hour with the gate.
@@ -123,5 +125,5 @@ var risks = []risk{
 	{"metrics, alerts", "alerts e2e", "metrics"},
 	{"Manila, pages", "clients race", "controlplane/identityv3 controlplane/manila controlplane/web"},
 	{"addresses", "addresses kernel-addresses servers-witness", "agent/endpoint agent/netns"},
-	{"writable shares", "writable kernel-writable", "agent/gluster agent/mirror"},
+	{"writable shares", "writable schedules kernel-writable", "agent/gluster agent/mirror"},
 }

@@ -3689,9 +3689,11 @@ type MirrorReport struct {
 	// The brick has no room for more data.
 	Full bool `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"`
 	// Connections.clients of the service address. The engine tells them to the agent, which removes them here.
-	Clients       []string `protobuf:"bytes,7,rep,name=clients,proto3" json:"clients,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Clients []string `protobuf:"bytes,7,rep,name=clients,proto3" json:"clients,omitempty"`
+	// The brick's pool lacks the feature zilsaxattr, so a power cut can lose the records of missed writes.
+	AttributesUnlogged bool `protobuf:"varint,460,opt,name=attributes_unlogged,json=attributesUnlogged,proto3" json:"attributes_unlogged,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *MirrorReport) Reset() {
@@ -3771,6 +3773,13 @@ func (x *MirrorReport) GetClients() []string {
 		return x.Clients
 	}
 	return nil
+}
+
+func (x *MirrorReport) GetAttributesUnlogged() bool {
+	if x != nil {
+		return x.AttributesUnlogged
+	}
+	return false
 }
 
 // Backlog counts the files that have to be healed on another brick.
@@ -5476,7 +5485,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\brejoined\x18\xb8\x03 \x01(\bR\brejoined\x12\"\n" +
 	"\fdataset_guid\x18\xc2\x03 \x01(\x06R\vdatasetGuid\x12\x19\n" +
 	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\x12$\n" +
-	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\"\xe4\x01\n" +
+	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\"\x96\x02\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
@@ -5485,7 +5494,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bbacklogs\x18\x04 \x03(\v2\x10.tarn.v1.BacklogR\bbacklogs\x12\x18\n" +
 	"\abarrier\x18\x05 \x01(\tR\abarrier\x12\x12\n" +
 	"\x04full\x18\x06 \x01(\bR\x04full\x12\x18\n" +
-	"\aclients\x18\a \x03(\tR\aclients\"k\n" +
+	"\aclients\x18\a \x03(\tR\aclients\x120\n" +
+	"\x13attributes_unlogged\x18\xcc\x03 \x01(\bR\x12attributesUnlogged\"k\n" +
 	"\aBacklog\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x14\n" +

@@ -207,6 +207,8 @@ const (
 	ProblemKind_PROBLEM_KIND_POOL_ERRORS ProblemKind = 46
 	// A pool with copies has had no clean scrub for too long.
 	ProblemKind_PROBLEM_KIND_SCRUB_OVERDUE ProblemKind = 47
+	// A pool cannot keep the acknowledged writes of a writable share through a power cut.
+	ProblemKind_PROBLEM_KIND_WRITES_NOT_DURABLE ProblemKind = 48
 )
 
 // Enum value maps for ProblemKind.
@@ -260,6 +262,7 @@ var (
 		45: "PROBLEM_KIND_BACKUP_OVERDUE",
 		46: "PROBLEM_KIND_POOL_ERRORS",
 		47: "PROBLEM_KIND_SCRUB_OVERDUE",
+		48: "PROBLEM_KIND_WRITES_NOT_DURABLE",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":        0,
@@ -310,6 +313,7 @@ var (
 		"PROBLEM_KIND_BACKUP_OVERDUE":     45,
 		"PROBLEM_KIND_POOL_ERRORS":        46,
 		"PROBLEM_KIND_SCRUB_OVERDUE":      47,
+		"PROBLEM_KIND_WRITES_NOT_DURABLE": 48,
 	}
 )
 
@@ -619,7 +623,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\x82\f\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\xa7\f\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -669,7 +673,8 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x1bPROBLEM_KIND_AUTHORITY_ENDS\x10,\x12\x1f\n" +
 	"\x1bPROBLEM_KIND_BACKUP_OVERDUE\x10-\x12\x1c\n" +
 	"\x18PROBLEM_KIND_POOL_ERRORS\x10.\x12\x1e\n" +
-	"\x1aPROBLEM_KIND_SCRUB_OVERDUE\x10/B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x1aPROBLEM_KIND_SCRUB_OVERDUE\x10/\x12#\n" +
+	"\x1fPROBLEM_KIND_WRITES_NOT_DURABLE\x100B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

@@ -75,6 +75,25 @@ func (h *Hard) Read(ctx context.Context, name string) (data []byte, err error) {
 	return data, err
 }
 
+// Rename renames a file.
+func (h *Hard) Rename(ctx context.Context, from, to string) error {
+	const opSaveHandle, opRename = 32, 29
+	return h.onRoot(ctx, op(opSaveHandle), op(opRename).text(from).text(to))
+}
+
+// Remove deletes a file.
+func (h *Hard) Remove(ctx context.Context, name string) error {
+	const opRemove = 28
+	return h.onRoot(ctx, op(opRemove).text(name))
+}
+
+func (h *Hard) onRoot(ctx context.Context, ops ...*writer) error {
+	return h.retry(ctx, "", false, func([]byte) error {
+		_, err := h.on(ctx, h.root, ops...)
+		return err
+	})
+}
+
 // Forget closes a file, and forgets its handle.
 func (h *Hard) Forget(ctx context.Context, name string) {
 	if state := h.states[name]; state != nil {
@@ -94,11 +113,11 @@ func (h *Hard) Close() {
 	h.link, h.session, h.states = nil, nil, nil
 }
 
-// retry opens a file and calls use, until the server has answered both.
+// retry opens a file, unless its name is empty, and calls use, until the server has answered both.
 func (h *Hard) retry(ctx context.Context, name string, create bool, use func(state []byte) error) error {
 	for {
 		err := h.connect(ctx)
-		if err == nil && h.states[name] == nil {
+		if err == nil && name != "" && h.states[name] == nil {
 			err = h.open(ctx, name, create)
 		}
 		if err == nil {

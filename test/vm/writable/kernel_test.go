@@ -54,6 +54,10 @@ func create(s *site) {
 	for _, host := range hosts {
 		s.mounts[host] = s.mount("replica show web/"+host, host)
 	}
+	for _, r := range s.replicas("web") {
+		s.must(expect(s.sh("zfs get -H -o value sync %s", dataset(r)) == "always", "a brick is not synced"))
+	}
+	s.must(expect(!strings.Contains(s.tarn("status"), "zilsaxattr"), "a pool with the feature is a problem"))
 	s.sh("zfs get -o property,value xattr,acltype,refquota %s", dataset(s.replicas("web")["agent1"]))
 }
 
@@ -87,9 +91,12 @@ func loseHost(s *site) {
 	s.put(s.mounts["agent3"]+"/file", "while agent1 was off")
 	s.tarn("share show web")
 
+	former := dataset(s.replicas("web")["agent1"])
+	s.sh("zfs inherit sync %s", former) // as an older release has left it
 	s.sh("ip link set agent1 up")
 	s.must(s.Start("agent1"))
 	judge(s, "the host is back", lost, true)
+	s.must(expect(s.sh("zfs get -H -o value sync %s", former) == "always", "an existing brick is not synced"))
 	s.has(s.mounts["agent1"]+"/file", "while agent1 was off")
 	s.allActive()
 	judge(s, "another host is back", other, false)

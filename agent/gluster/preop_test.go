@@ -1,0 +1,90 @@
+package gluster
+
+import (
+	"context"
+	"io"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"tarn/test/chaos/nfs"
+)
+
+// tapped returns a connection to a brick whose calls pass through tap.
+func tapped(brick net.Conn, tap func(call)) net.Conn {
+	near, far := net.Pipe()
+	go func() {
+		defer brick.Close()
+		copyRecords(brick, far, func(record decoder) bool { tap(decodeCall(record)); return true })
+	}()
+	go func() {
+		defer far.Close()
+		_, _ = io.Copy(far, brick)
+	}()
+	return near
+}
+
+// spoilPostOps returns a tap that empties each xattrop after a change, as if the head had died before its post-op.
+func spoilPostOps(on *atomic.Bool) func(call) {
+	const procUnlink, procRename = 5, 8
+	var changed atomic.Bool
+	return func(c call) {
+		switch {
+		case !on.Load() || c.program != fileProgram:
+		case c.procedure == procWrite || c.procedure == procUnlink || c.procedure == procRename:
+			changed.Store(true)
+		case changed.Load() && (c.procedure == procXattrop || c.procedure == procXattrop+1):
+			for _, counters := range countersIn(c.arguments[16+8*(c.procedure-procXattrop)+4:]) {
+				clear(counters)
+			}
+		}
+	}
+}
+
+// waitsForTheThird waits until the host reaches two bricks, and serves or has refused to. It reports whether it has refused.
+func (h *host) waitsForTheThird() bool {
+	h.c.t.Helper()
+	h.c.until("a decision about two bricks", func() bool {
+		return h.report.Writable || strings.Contains(h.report.Error.GetMessage(), errOutdated.Error())
+	})
+	if h.report.Writable || h.report.Mirror.HasQuorum {
+		h.c.t.Errorf("%s serves with an outdated brick", h.ip)
+	}
+	return !h.report.Writable
+}
+
+// While z is away, a acknowledges a change, and dies before its post-op has reached b. Then z returns.
+func TestAcknowledgedChangeOutlivesItsHead(t *testing.T) {
+	for name, change := range map[string]func(*ledger, context.Context, *nfs.Hard, *file) error{"write": (*ledger).write, "rename": (*ledger).rename, "unlink": (*ledger).unlink} {
+		t.Run(name, func(t *testing.T) {
+			var spoiling atomic.Bool
+			c, a, b, z := three(t, func(c *cluster) { c.tap = spoilPostOps(&spoiling) })
+			l, mount := &ledger{}, a.hard()
+			f := l.newFile()
+			c.must(l.write(c.ctx, mount, f))
+			c.healed()
+			c.kill(z)
+			r := a.replica()
+			c.until("two bricks", func() bool { return r.holds(func() bool { return r.clients[partOwn].links[2] == nil }) })
+			spoiling.Store(true)
+			c.must(change(l, c.ctx, mount, f))
+			c.kill(a)
+			spoiling.Store(false)
+			if z.start(); !z.waitsForTheThird() {
+				c.serving()
+				c.verify(l, b, z)
+			}
+			a.start()
+			c.settle(l)
+		})
+	}
+}
+
+func TestHostGoesOnBesideAnOlderOne(t *testing.T) {
+	c, a, b, z := three(t, func(c *cluster) { c.hosts[1].older = true })
+	file := a.create("file", "old")
+	c.kill(z)
+	c.must(a.client().write(c.ctx, file, 0, "new"))
+	b.stores("file", "new")
+}
