@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -19,8 +20,12 @@ var (
 	unsynced = flag.Bool("unsynced", false, "leave the bricks at sync=standard, with which TestBetweenPowerCuts has to fail")
 )
 
-// ledgerDisk follows the disks of the three pools.
-const ledgerDisk = "/dev/nvme0n4"
+// disk returns a disk of the machine: first those of the pools, then that of the ledger. Their names change from boot to boot.
+func (c *cluster) disk(n int) string {
+	out, err := exec.Command("sh", "-c", fmt.Sprint("grep -lx ", n+1, " /sys/block/nvme*/nsid")).Output()
+	c.must(err)
+	return "/dev/" + filepath.Base(filepath.Dir(string(out)))
+}
 
 // One boot of a machine that has three hosts with a pool each; test/servers.TestWritablePowerCuts runs it. It checks what was
 // acknowledged before the last cut, changes more, and cuts the power. Before every second cut one host is away, and afterwards
@@ -31,7 +36,7 @@ func TestBetweenPowerCuts(t *testing.T) {
 	}
 	c, l := newCluster(t, slots), &ledger{}
 	c.usePools()
-	disk, err := os.OpenFile(ledgerDisk, os.O_RDWR|os.O_SYNC, 0)
+	disk, err := os.OpenFile(c.disk(slots), os.O_RDWR|os.O_SYNC, 0)
 	if c.must(err); *boot > 0 {
 		c.must(json.NewDecoder(disk).Decode(l))
 	}
@@ -70,7 +75,7 @@ func (c *cluster) usePools() {
 			script = `zpool create "$0" "$1" && zfs create -o xattr=sa -o acltype=posix "$0/replica"`
 		}
 		// ZFS would partition a whole disk, and wait for udev. A loop device also adds a cache that the cut empties.
-		if out, err := exec.Command("sh", "-c", `modprobe loop && losetup "$1" "$2" && `+script, pool, fmt.Sprint("/dev/loop", i), fmt.Sprint("/dev/nvme0n", i+1)).CombinedOutput(); err != nil {
+		if out, err := exec.Command("sh", "-c", `modprobe loop && losetup "$1" "$2" && `+script, pool, fmt.Sprint("/dev/loop", i), c.disk(i)).CombinedOutput(); err != nil {
 			c.t.Fatalf("%s: %v: %s", script, err, out)
 		}
 		h.id, h.mount, h.established = fmt.Sprint("22222222-2222-4222-8222-22222222222", i), "/"+pool+"/replica", *boot > 0

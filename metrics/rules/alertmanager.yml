@@ -12,6 +12,9 @@ route:
       group_wait: 10s
     - matchers: ['alertname="TarnHostDown"']
       group_wait: 1m
+    # These come from the agents, also while a new leader still waits for the dead hosts.
+    - matchers: ['alertname=~"TarnProcessDown|TarnReplicationFailing"']
+      group_wait: 4m
     - matchers: ['alertname=~"TarnAutomaticFailover|TarnWritesLost"']
       group_by: [severity]
 

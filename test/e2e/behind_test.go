@@ -94,10 +94,6 @@ func TestWhyCopiesAreBehind(t *testing.T) {
 		configure(t, filepath.Join(processes.Dir(), "config", node+".toml"), edit)
 	}
 	set("agent4", func(cfg map[string]any) { cfg["advertise"] = slowLine(t, cfg["listen"].(string)) })
-	set("agent5", func(cfg map[string]any) {
-		pool := cfg["pool"].([]map[string]any)[0]
-		pool["capacity"], pool["max_over_subscription_ratio"] = "32MiB", 1000.0
-	})
 	for _, node := range []string{"control1", "control2", "control3"} {
 		set(node, func(cfg map[string]any) { cfg["metrics"] = map[string]int{"max_shares": 7} })
 	}
@@ -112,7 +108,7 @@ func TestWhyCopiesAreBehind(t *testing.T) {
 		}
 		for _, row := range rows {
 			reason, shown := row["reason"], c.must("replica", "show", row["replica"])
-			if row["share_name"] != reason || row["host"]+" "+row["zone"] != want[reason] || !regexp.MustCompile(`Why behind:? +`+reason+`: `).MatchString(shown) {
+			if row["share_name"] != reason || row["host"]+" "+row["zone"] != want[reason] || !regexp.MustCompile(`why behind +`+reason+`: `).MatchString(shown) {
 				return fmt.Errorf("a row is %v, of:\n%s", row, shown)
 			}
 		}
@@ -130,7 +126,13 @@ func (c *cluster) fallBehind() map[string]string {
 	c.copied("host_down", "gold", "agent1", "agent3", "--wait")
 	c.copied("source_down", "gold", "agent3", "agent1", "--wait")
 	c.killNodes("agent3")
-	c.writeLarge(c.copied("pool_full", "gold", "agent1", "agent5", "--wait"), 40<<20)
+	full := c.copied("pool_full", "gold", "agent1", "agent5", "--wait")
+	c.killNodes("agent5")
+	configure(c.t, filepath.Join(c.Dir(), "config", "agent5.toml"), func(cfg map[string]any) { cfg["pool"].([]map[string]any)[0]["capacity"] = "32MiB" })
+	if err := c.Start("agent5"); err != nil {
+		c.t.Fatal(err)
+	}
+	c.writeLarge(full, 40<<20)
 	c.writeLarge(c.copied("slow_line", "gold", "agent4", "agent1", "--wait"), 30<<20)
 
 	limited := c.copied("rate_limit", "gold", "agent1", "agent2", "--wait")

@@ -65,7 +65,7 @@ func TestAlertsOfANight(t *testing.T) {
 		"TarnPoolUnhealthy", "TarnReplicaLagging", "TarnRPOMissed")
 	n.rename(pool+".away", pool)
 	n.act("the pool is back", func(ctx context.Context) error { return errors.Join(well(ctx), n.pools(ctx, true)) })
-	n.kill(follower)
+	n.killNodes(follower)
 	late := make([]byte, 1<<20)
 	_, _ = rand.Read(late) // never fails
 	writeFile(t, filepath.Join(active.GetObserved().GetMountpoint(), "late"), string(late))
@@ -76,12 +76,12 @@ func TestAlertsOfANight(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.eventually(time.Minute, "metrics and replica agree on the lag", func(ctx context.Context) error { return n.sameLag(ctx, leader, copied.GetId()) })
-	n.kill(leader)
+	n.killNodes(leader)
 	n.act("the leader is lost, too", behind(copied.GetId()), lost...)
 	n.start(leader, follower)
 	n.act("both are back", well)
 	writeFile(t, filepath.Join(active.GetObserved().GetMountpoint(), "alone"), "in no copy")
-	n.kill(owner)
+	n.killNodes(owner)
 	n.act("the owner's host is lost", func(ctx context.Context) error {
 		return errors.Join(n.unserved(ctx, share), n.behind(ctx, copied.GetId(), 13*time.Second))
 	}, append(lost, "TarnShareNotServed")...)
@@ -92,7 +92,7 @@ func TestAlertsOfANight(t *testing.T) {
 	n.must("share", "acknowledge-loss", "web")
 	n.act("the host is back, and the loss was seen", well, "TarnDivergence")
 	for _, node := range n.Nodes()[:2] {
-		n.kill(node.Name)
+		n.killNodes(node.Name)
 	}
 	n.act("most of the control plane is lost", n.leaderless, "TarnDivergence", "TarnNoLeader", "TarnProcessDown")
 	n.start(n.Nodes()[0].Name, n.Nodes()[1].Name)
@@ -102,13 +102,6 @@ func TestAlertsOfANight(t *testing.T) {
 
 	for _, every := range []time.Duration{5 * time.Second, time.Minute} {
 		t.Run("scraped every "+every.String(), func(t *testing.T) { n.play(t, every) })
-	}
-}
-
-func (n *night) kill(node string) {
-	n.t.Helper()
-	if err := n.Kill(n.t.Context(), node); err != nil {
-		n.t.Fatal(err)
 	}
 }
 
