@@ -118,6 +118,7 @@ type reply struct {
 	xid    uint32
 	result int32 // negative if the call has failed or was not executed
 	errno  syscall.Errno
+	body   []byte // from the result on
 }
 
 func decodeReply(d decoder) (r reply, isReply bool) {
@@ -125,6 +126,7 @@ func decodeReply(d decoder) (r reply, isReply bool) {
 	accepted := d.word() == 0
 	_, _ = d.word(), d.opaque() // verifier
 	if accepted && d.word() == 0 && len(d) >= 4 {
+		r.body = d
 		r.result, r.errno = int32(d.word()), syscall.Errno(d.word())
 	}
 	return r, isReply

@@ -28,6 +28,7 @@ type spliceEvents struct {
 func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, locks *linkLocks, on spliceEvents) {
 	var login atomic.Int64 // the id of the call that ends the handshake
 	var writes pendingWrites
+	var reopens sync.Map // the ids of such calls that await their replies
 	login.Store(-1)
 	copying.Go(func() {
 		defer on.failed()
@@ -41,7 +42,9 @@ func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, locks *linkLoc
 			}
 			writes.add(c)
 			locks.called(c)
-			reopenForWriting(c)
+			if reopenForWriting(c); locks != nil && isReopen(c) {
+				reopens.Store(c.xid, true)
+			}
 			return true
 		})
 	})
@@ -63,10 +66,14 @@ func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, locks *linkLoc
 		}
 		copyRecords(client, brick, func(record decoder) bool {
 			r, isReply := decodeReply(record)
-			if isReply {
-				locks.answered(r)
+			if !isReply {
+				return true
 			}
-			return !isReply || !writes.refusedBy(r) || on.refused()
+			if _, reopened := reopens.LoadAndDelete(r.xid); reopened {
+				reopenAnonymously(r)
+			}
+			locks.answered(r)
+			return !writes.refusedBy(r) || on.refused()
 		})
 	})
 }
@@ -122,21 +129,4 @@ func copyRecord(to io.Writer, from *bufio.Reader, admit func(beginning decoder) 
 		left -= int64(len(part))
 	}
 	return nil
-}
-
-// reopenForWriting changes a call with which GlusterFS itself opens a file again, for a brick that is new
-// or has returned, from reading to reading and writing.
-//
-// NFS-Ganesha 4.3 creates files with the flags 0 (glusterfs_create_my_fd). A brick takes that for O_RDWR,
-// but for O_RDONLY when it opens the file again, and then refuses each write of the file's creator.
-func reopenForWriting(c call) {
-	if c.program != fileProgram || c.procedure != procOpen || len(c.credentials) < 8 {
-		return
-	}
-	const accessMode, readWrite = 3, 2
-	pid, uid := c.credentials.word(), c.credentials.word()
-	c.arguments.take(16) // the file's id
-	if flags := c.arguments.take(4); pid == 0 && uid == 0 && len(flags) == 4 && flags[3]&accessMode == 0 {
-		flags[3] |= readWrite
-	}
 }
