@@ -29,7 +29,9 @@ type file struct {
 	MayBeMissing    bool
 	// Former are names that must not exist.
 	Former []string
-	busy   bool
+	// Renaming is the time of its slowest rename. One that was repeated after a fault takes seconds.
+	Renaming time.Duration
+	busy     bool
 }
 
 func (f *file) certain() bool { return len(f.Names) == 1 && len(f.Contents) == 1 && !f.MayBeMissing }
@@ -73,9 +75,11 @@ func (l *ledger) write(ctx context.Context, mount *nfs.Hard, f *file) error {
 }
 
 func (l *ledger) rename(ctx context.Context, mount *nfs.Hard, f *file) error {
-	from, to := f.Names[0], l.next()
+	from, to, begun := f.Names[0], l.next(), time.Now()
 	l.locked(func() { f.Names = []string{from, to} })
-	return l.acknowledge(mount.Rename(ctx, from, to), func() { f.Names, f.Former = []string{to}, append(f.Former, from) })
+	return l.acknowledge(mount.Rename(ctx, from, to), func() {
+		f.Names, f.Former, f.Renaming = []string{to}, append(f.Former, from), max(f.Renaming, time.Since(begun))
+	})
 }
 
 func (l *ledger) unlink(ctx context.Context, mount *nfs.Hard, f *file) error {
@@ -156,7 +160,7 @@ func (c *cluster) work(l *ledger, seed uint64) (stop func()) {
 	for i, h := range c.hosts {
 		mount, chance := h.hard(), rand.New(rand.NewPCG(seed, uint64(1+i)))
 		clients.Go(func() {
-			for pause(ctx, time.Duration(chance.IntN(100))*time.Millisecond) {
+			for pause(ctx, time.Duration(chance.IntN(20))*time.Millisecond) {
 				c.step(l, mount, chance)
 			}
 		})

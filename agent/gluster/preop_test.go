@@ -4,12 +4,15 @@ import (
 	"context"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"tarn/test/chaos/nfs"
 )
+
+const procUnlink, procRename = 5, 8
 
 // tapped returns a connection to a brick whose calls pass through tap.
 func tapped(brick net.Conn, tap func(call)) net.Conn {
@@ -27,7 +30,6 @@ func tapped(brick net.Conn, tap func(call)) net.Conn {
 
 // spoilPostOps returns a tap that empties each xattrop after a change, as if the head had died before its post-op.
 func spoilPostOps(on *atomic.Bool) func(call) {
-	const procUnlink, procRename = 5, 8
 	var changed atomic.Bool
 	return func(c call) {
 		switch {
@@ -87,4 +89,35 @@ func TestHostGoesOnBesideAnOlderOne(t *testing.T) {
 	c.kill(z)
 	c.must(a.client().write(c.ctx, file, 0, "new"))
 	b.stores("file", "new")
+}
+
+// The window that remains. A rename has reached only the brick of a when all hosts die, and its client repeats it. GlusterFS
+// heals both names as links of one file, and a rename between such links succeeds without a change. No content is lost.
+func TestRepeatedRenameKeepsTheOldName(t *testing.T) {
+	var holding atomic.Bool
+	c, a, _, _ := three(t, func(c *cluster) {
+		c.tap = func(sent call) {
+			if sent.program == fileProgram && sent.procedure == procRename && holding.Load() {
+				<-c.ctx.Done()
+			}
+		}
+	})
+	mount, answered := a.hard(), make(chan error, 1)
+	c.must(mount.Write(c.ctx, "old", 0, []byte("data")))
+	mount.Forget(c.ctx, "old")
+	holding.Store(true)
+	go func() { answered <- mount.Rename(c.ctx, "old", "new") }()
+	c.until("the rename on one brick", func() bool { _, err := os.Stat(a.mount + "/brick/new"); return err == nil })
+	c.kill(c.hosts...)
+	holding.Store(false)
+	c.startAll()
+	c.serving()
+	c.must(<-answered)
+	for _, h := range c.hosts {
+		for _, name := range []string{"new", "old"} { // if "old" is gone, so is a limit of the manual
+			if got, err := reader(c.ctx, h.hard())(name); string(got) != "data" || err != nil {
+				t.Errorf("through %s, %s reads %q, %v", h.ip, name, got, err)
+			}
+		}
+	}
 }

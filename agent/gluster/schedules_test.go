@@ -21,10 +21,10 @@ func TestHostsFailInAnyOrder(t *testing.T) {
 			stop := c.work(l, seed)
 			c.progress(l, 6, time.Hour)
 			c.kill(c.hosts[chance.IntN(slots)])
-			c.progress(l, 1+chance.IntN(8), time.Hour) // one lost host stops no other
-			for range 2 + chance.IntN(3) {
+			c.progress(l, 1+chance.IntN(25), time.Hour) // one lost host stops no other
+			for range 3 + chance.IntN(3) {
 				c.strike(chance)
-				c.progress(l, 1+chance.IntN(8), 2*time.Second)
+				c.progress(l, 1+chance.IntN(25), 2*startTogether)
 			}
 			c.startAll()
 			c.serving()

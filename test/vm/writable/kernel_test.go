@@ -29,7 +29,7 @@ func TestKernel(t *testing.T) {
 		name string
 		run  func(*site)
 	}{
-		{"create", create}, {"close-to-open", closeToOpen}, {"lost-host", loseHost}, {"snapshot", snapshot}, {"size", size},
+		{"create", create}, {"close-to-open", closeToOpen}, {"cost-of-sync", costOfSync}, {"lost-host", loseHost}, {"snapshot", snapshot}, {"size", size},
 		{"from-snapshot", fromSnapshot}, {"replace", replace}, {"delete", deleteAll},
 	} {
 		s := *whole
@@ -71,6 +71,25 @@ func closeToOpen(s *site) {
 		for _, other := range s.mounts {
 			s.has(other+"/file", text)
 		}
+	}
+}
+
+// costOfSync logs the times of synced writes and of small files, without and with sync=always. The machine's clock counts
+// instructions, and its disks are memory.
+func costOfSync(s *site) {
+	for _, mode := range []string{"standard", "always"} {
+		for _, r := range s.replicas("web") {
+			s.sh("zfs set sync=%s %s", mode, dataset(r))
+		}
+		dir, begun := s.mounts["agent2"], time.Now()
+		s.sh("dd if=/dev/urandom of=%s/%s bs=4k count=100 oflag=direct conv=fsync", dir, mode)
+		written := time.Now()
+		for i := range 20 {
+			s.put(fmt.Sprint(dir, "/", mode, i), mode)
+		}
+		trace("sync=%s: 100 writes in %s, 20 files in %s", mode, written.Sub(begun), time.Since(written))
+		s.has(s.mounts["agent3"]+"/"+mode+"19", mode)
+		s.sh("zfs get -H -o name,value -s local sync; rm %s/%s*", dir, mode)
 	}
 }
 
