@@ -122,7 +122,7 @@ func TestNeededSuitesAndTheirLastPass(t *testing.T) {
 	if err := printNeeded(&out, dir, "HEAD"); err != nil {
 		t.Fatal(err)
 	}
-	want := "risk: make -k suite-writable suite-kernel-writable # writable shares; changed files: 2 " +
+	want := "risk: make -k suite-writable suite-schedules suite-kernel-writable # writable shares; changed files: 2 " +
 		"make -k suite-crashes suite-zfs suite-kernel-conformance # worker, ZFS; changed files: 1 A release"
 	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, want) {
 		t.Errorf("got  %s\nwant %s", got, want)

@@ -104,14 +104,14 @@ func loseHost(s *site) {
 	for began := time.Now(); time.Since(began) < 14*time.Second; { // the owner lists its clients every ten seconds
 		moving[0].ask()
 	}
+	former := dataset(s.replicas("web")["agent1"])
+	s.sh("zfs inherit sync %s", former) // as an older release has left it
 	s.powerOff("agent1")
 	judge(s, "another host is lost", other, false)
 	judge(s, "the address has moved", moving, true)
 	s.put(s.mounts["agent3"]+"/file", "while agent1 was off")
 	s.tarn("share show web")
 
-	former := dataset(s.replicas("web")["agent1"])
-	s.sh("zfs inherit sync %s", former) // as an older release has left it
 	s.sh("ip link set agent1 up")
 	s.must(s.Start("agent1"))
 	judge(s, "the host is back", lost, true)

@@ -1,15 +1,21 @@
-package main
+package dashboards
 
 import (
 	"bytes"
+	"flag"
 	"os"
 	"regexp"
 	"testing"
 )
 
+var update = flag.Bool("update", false, "write the JSON files")
+
 func TestFilesAreCurrent(t *testing.T) {
 	for _, b := range boards() {
 		want, err := b.render()
+		if err == nil && *update {
+			err = os.WriteFile(b.file, want, 0o644)
+		}
 		if got, _ := os.ReadFile(b.file); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s is not current (%v): run go generate ./metrics/dashboards", b.file, err)
 		}

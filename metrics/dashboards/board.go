@@ -1,10 +1,9 @@
-// Command dashboards writes tarn's Grafana dashboards into the present directory.
-package main
+// Package dashboards defines tarn's Grafana dashboards. Its test writes them as JSON; no program imports it.
+package dashboards
 
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/grafana/grafana-foundation-sdk/go/cog"
@@ -12,20 +11,7 @@ import (
 	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
 )
 
-//go:generate go run .
-
-func main() {
-	for _, b := range boards() {
-		text, err := b.render()
-		if err == nil {
-			err = os.WriteFile(b.file, text, 0o644)
-		}
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-	}
-}
+//go:generate go test . -update
 
 func boards() []board { return []board{fleet(), share(), host()} }
 
