@@ -141,15 +141,15 @@ func (o *outdated) release() {
 }
 
 // endOutdated removes the record when no host goes on without that brick, and neither of the others has a backlog for it. It
-// returns the slot if that stays outdated although all bricks answer, and otherwise -1.
+// returns the slot if that stays outdated although its brick answers, and otherwise -1.
 func (r *replica) endOutdated(ctx context.Context) int {
 	o := &r.outdated
 	o.mu.Lock()
 	slot, holders, grants := r.outdatedSlot(), o.holders, o.grants
 	o.mu.Unlock()
-	if slot < 0 || !r.holds(func() bool { return r.reached(0) && r.reached(1) && r.reached(2) }) {
+	if slot < 0 || !r.holds(func() bool { return r.reached(slot) }) {
 		return -1
-	} else if holders > 0 {
+	} else if holders > 0 || !r.holds(func() bool { return r.reached(0) && r.reached(1) && r.reached(2) }) {
 		return slot
 	}
 	for _, other := range []int{(slot + 1) % slots, (slot + 2) % slots} {

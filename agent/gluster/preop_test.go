@@ -121,3 +121,17 @@ func TestRepeatedRenameKeepsTheOldName(t *testing.T) {
 		}
 	}
 }
+
+// Without a backlog in the reports, the leader would call the outdated replica active.
+func TestOutdatedBrickIsReportedWithoutAWrite(t *testing.T) {
+	c, a, b, z := three(t)
+	c.kill(z)
+	c.until("the record", func() bool { return b.replica().outdatedSlot() == 2 })
+	c.kill(a)
+	z.start()
+	z.waitsForTheThird()
+	c.until("a backlog", func() bool { return b.lags(z) })
+	a.start()
+	c.serving()
+	c.healed()
+}

@@ -108,7 +108,7 @@ func (r *replica) fault() *tarnv1.ReplicaError {
 	switch differs := r.pairOf(r.reached).differs; {
 	case idle && failed != partBrick && differs != nil:
 		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE, r.lastServed, fmt.Sprintf(
-			"clients wait, since only two bricks are reached, and %v: start the missing host, or replace it with `tarn host replace`", differs))
+			"clients wait, since only two replicas are reached, and %v: `tarn host list` shows the missing host; start or replace it", differs))
 	case idle && failed != partBrick && !r.hasQuorum():
 		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE, r.lastServed, fmt.Sprintf(
 			"the replica reaches %d of the %d bricks that it needs to serve clients: check the other hosts with `tarn host list`", r.usable(r.reached), r.quorum()))

@@ -20,7 +20,9 @@ func (c *core) observation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, 
 	owner := share.GetFencing().GetOwnerReplicaId()
 	o := c.Soft.Of(share, r, now)
 	if o != nil {
-		o.HostSilent = c.Soft.Silent(r.GetHostId(), now)
+		if o.HostSilent = c.Soft.Silent(r.GetHostId(), now); o.GetHostSilent() {
+			o.Transfer = nil // it is not known to go on
+		}
 	}
 	deleting := r.GetStatus() == tarnv1.Status_STATUS_DELETING || r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING
 	if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC && r.GetId() != owner && !deleting {
