@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -170,7 +171,7 @@ func New(cfg Config) (*Client, error) {
 }
 
 func assemble(transport *http.Transport, follow *follower) *Client {
-	c := Over(targeted{transport}, connect.WithInterceptors(follow))
+	c := Over(targeted{transport, new(sync.Map)}, connect.WithInterceptors(follow))
 	c.nodes, c.transport = follow.nodes, transport
 	return c
 }

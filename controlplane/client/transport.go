@@ -9,6 +9,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
+	"sync"
 	"time"
 )
 
@@ -16,9 +18,11 @@ const (
 	dialTimeout      = 2 * time.Second
 	handshakeTimeout = 3 * time.Second
 	idleTimeout      = 90 * time.Second
-	// A node that vanished without a reset is noticed after the sum of the two.
+	// A node that vanished without a reset is noticed when its kernel has not acknowledged a ping for ackTimeout. One that
+	// is only busy gets pingTimeout: if all hosts connected anew, their handshakes would keep it busy.
 	pingAfter   = 3 * time.Second
-	pingTimeout = 2 * time.Second
+	ackTimeout  = 3 * time.Second
+	pingTimeout = 12 * time.Second
 )
 
 // newTransport returns an HTTP/2 transport over TLS that pings idle connections, so that a long poll
@@ -28,7 +32,7 @@ func newTransport(conf *tls.Config) *http.Transport {
 	protocols.SetHTTP2(true)
 	protocols.SetHTTP1(true)
 	return &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		DialContext:         (&net.Dialer{Timeout: dialTimeout, Control: limitAckTime}).DialContext,
 		TLSClientConfig:     conf.Clone(),
 		TLSHandshakeTimeout: handshakeTimeout,
 		Protocols:           protocols,
@@ -48,7 +52,26 @@ func withTarget(ctx context.Context, address string) context.Context {
 }
 
 // targeted sends each request to the address in its context.
-type targeted struct{ transport *http.Transport }
+type targeted struct {
+	transport *http.Transport
+	// connecting has a channel for each address, which is full while a request waits for a connection.
+	connecting *sync.Map
+}
+
+// roundTrip lets one request at a time wait for a connection to its node. The transport would dial for each.
+func (t targeted) roundTrip(req *http.Request) (*http.Response, error) {
+	known, _ := t.connecting.LoadOrStore(req.URL.Host, make(chan struct{}, 1))
+	turn := known.(chan struct{})
+	select {
+	case turn <- struct{}{}:
+	case <-req.Context().Done():
+		return t.transport.RoundTrip(req) // which fails at once, and closes the body
+	}
+	next := sync.OnceFunc(func() { <-turn })
+	defer next()
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { next() }}
+	return t.transport.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
+}
 
 // Do implements connect.HTTPClient.
 func (t targeted) Do(req *http.Request) (*http.Response, error) {
@@ -57,7 +80,7 @@ func (t targeted) Do(req *http.Request) (*http.Response, error) {
 	if address, ok := req.Context().Value(targetKey{}).(string); ok {
 		req.URL.Host, req.Host = address, address
 	}
-	res, err := t.transport.RoundTrip(req)
+	res, err := t.roundTrip(req)
 	if err != nil || res.StatusCode == http.StatusOK {
 		return res, err
 	}

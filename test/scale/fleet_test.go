@@ -46,7 +46,7 @@ type fleet struct {
 }
 
 func newFleet(b *testing.B) *fleet {
-	debug.SetGCPercent(400) // the simulation shares the cores with the nodes
+	debug.SetGCPercent(200) // the simulation shares the cores with the nodes
 	f := &fleet{cluster: newCluster(b, dev.Options{}), owners: map[string]*host{}, begun: timestamppb.Now()}
 	for _, n := range f.Nodes() {
 		if n.Kind == dev.Control {
