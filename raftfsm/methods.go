@@ -21,8 +21,9 @@ type reach struct {
 	refusal string
 }
 
-// kinds has the reach of a method for each kind of share.
-type kinds struct{ single, group, member, writable reach }
+// kinds has the reach of a method for each kind of share. A backup is also a single share, a group or a member, and
+// that column applies unless its own refuses.
+type kinds struct{ single, group, member, writable, backup reach }
 
 var (
 	it  = reach{}
@@ -36,6 +37,13 @@ var (
 	byZFS        = reach{refusal: "belongs to a group, whose datasets and quotas are managed with zfs; `tarn share unmanage GROUP` ends the group"}
 	noCommonPast = reach{refusal: "is a group, whose members have no common past; run `tarn snapshot create MEMBER` for one member"}
 	promoteGroup = whole("group promote GROUP --to HOST")
+
+	// In the refusals of a backup, SHARE stands for its id, and HOST for a host with a copy. MEMBER stands for the id,
+	// too, except for a group.
+	neverMoves   = reach{refusal: "is a backup, which never moves; `tarn recover SHARE --from HOST` brings its data back as new datasets"}
+	asItIs       = reach{refusal: "is a backup, whose datasets are managed with zfs; `tarn share unmanage SHARE` ends it"}
+	notServed    = reach{refusal: "is a backup, which has no clients; `tarn share create NAME --from MEMBER --at TIME` makes a share of one of its file systems"}
+	neverChanged = reach{refusal: "is a backup, whose source tarn never changes; `tarn recover SHARE --from HOST --at TIME` brings an earlier state back beside it"}
 )
 
 func whole(command string) reach {
@@ -47,107 +55,87 @@ func notWritable(feature, way string) reach {
 }
 
 // methods has a row for each method that takes a share, a replica, or a record of one. The columns are a single share,
-// a group, a member of a group, and a writable share.
+// a group, a member of a group, a writable share, and a backup. docs/start/concepts.md shows it to users.
 var methods = map[Method]kinds{
-	"CreateShare":               {it, all, it, it}, // from a snapshot
-	"CreateShare from_share_id": {it, all, it, noHistory},
-	"ManageShare":               {it, all, it, noManage},
-	"GetShare":                  {it, all, it, it},
-	"ListShares":                {it, all, it, it},
-	"UpdateShare":               {it, all, it, it}, // the members get its name
-	"SetShareSpecs":             {it, all, whole("share set GROUP"), it},
-	"SetShareMetadata":          {it, it, it, it},
-	"UnsetShareMetadata":        {it, it, it, it},
-	"ExtendShare":               {it, byZFS, byZFS, it},
-	"ShrinkShare":               {it, byZFS, byZFS, it},
-	"SoftDeleteShare":           {it, byZFS, byZFS, it},
-	"RestoreShare":              {it, it, it, it},
-	"DeleteShare":               {it, byZFS, byZFS, it},
-	"DeleteShare force":         {it, all, it, it}, // and any deletion of a group that is a clone
-	"UnmanageShare":             {it, all, reach{refusal: "is a member of a group; `zfs set tarn:exclude=on DATASET` takes it out"}, noUnmanage},
-	"RevertShare":               {it, all, it, noRevert},
-	"ResetShareStatus":          {it, all, it, it},
-	"AcknowledgeLoss":           {it, all, it, it},
-	"GetShareHistory":           {it, all, it, noHistory},
-	"GetShareRetention":         {it, all, it, noHistory},
-	"GetLagHistory":             {it, it, it, it},
-	"ListEvents":                {it, it, it, it},
-	"WatchEvents":               {it, it, it, it},
-	"ListShareExportLocations":  {it, it, it, it},
+	"CreateShare":               {it, all, it, it, notServed}, // from a snapshot
+	"CreateShare from_share_id": {it, all, it, noHistory, it},
+	"ManageShare":               {it, all, it, noManage, it},
+	"GetShare":                  {it, all, it, it, it},
+	"ListShares":                {it, all, it, it, it},
+	"UpdateShare":               {it, all, it, it, it}, // the members get its name
+	"SetShareSpecs":             {it, all, whole("share set GROUP"), it, it},
+	"SetShareMetadata":          {it, it, it, it, it},
+	"UnsetShareMetadata":        {it, it, it, it, it},
+	"ExtendShare":               {it, byZFS, byZFS, it, asItIs},
+	"ShrinkShare":               {it, byZFS, byZFS, it, asItIs},
+	"SoftDeleteShare":           {it, byZFS, byZFS, it, asItIs},
+	"RestoreShare":              {it, it, it, it, it},
+	"DeleteShare":               {it, byZFS, byZFS, it, it},
+	"DeleteShare force":         {it, all, it, it, it}, // and any deletion of a group that is a clone
+	"UnmanageShare":             {it, all, reach{refusal: "is a member of a group; `zfs set tarn:exclude=on DATASET` takes it out"}, noUnmanage, it},
+	"RevertShare":               {it, all, it, noRevert, neverChanged},
+	"ResetShareStatus":          {it, all, it, it, it},
+	"AcknowledgeLoss":           {it, all, it, it, it},
+	"GetShareHistory":           {it, all, it, noHistory, it},
+	"GetShareRetention":         {it, all, it, noHistory, it},
+	"GetLagHistory":             {it, it, it, it, it},
+	"ListEvents":                {it, it, it, it, it},
+	"WatchEvents":               {it, it, it, it, it},
+	"ListShareExportLocations":  {it, it, it, it, it},
 
-	"CreateReplica":              {it, all, whole("replica create GROUP"), it},
-	"CreateReplica from_dataset": {it, all, whole("replica create GROUP"), noManage},
-	"ManageReplicaPreview":       {it, it, whole("replica create GROUP"), noManage},
-	"GetReplica":                 {it, all, it, it},
-	"ListReplicas":               {it, all, it, it},
-	"ListReplicaExportLocations": {it, it, it, it},
-	"SetReplicaMetadata":         {it, it, it, it},
-	"UnsetReplicaMetadata":       {it, it, it, it},
-	"SetReplicaKeep":             {it, all, it, noHistory},
-	"SetReplicaOffsite":          {it, all, it, it},
-	"RecoverReplica":             {it, all, it, it},
-	"CheckRecovery":              {it, all, it, it},
-	"RecoverShares":              {it, all, it, it},
-	"MendReplica":                {it, all, it, it},
-	"ResyncReplica":              {it, all, it, it},
-	"ResetReplicaStatus":         {it, it, it, it},
-	"ResetReplicaState":          {it, it, it, it},
-	"DeleteReplica":              {it, all, it, it},
-	"UnmanageReplica":            {it, all, it, noUnmanage},
-	"PromoteReplica":             {it, all, promoteGroup, it},
-	"PromoteReplica last_resort": {it, it, it, it}, // the leader forces one member's part of a promotion
-	"PreviewPromotion":           {it, all, promoteGroup, it},
-	"CancelPromotion":            {it, all, whole("replica cancel-promotion GROUP"), it},
-	"GetPromotion":               {it, all, it, it},
-	"ListPromotions":             {it, all, it, it},
-	"ListDivergentCopies":        {it, all, it, it},
-	"ListUnknownReplicas":        {it, it, it, it},
-	"AdoptUnknownReplica":        {it, all, whole("replica create GROUP"), it},
-	"DismissUnknownReplica":      {it, it, it, it},
-	"PurgeUnknownReplica":        {it, it, it, it},
+	"CreateReplica":              {it, all, whole("replica create GROUP"), it, it},
+	"CreateReplica from_dataset": {it, all, whole("replica create GROUP"), noManage, it},
+	"ManageReplicaPreview":       {it, it, whole("replica create GROUP"), noManage, it},
+	"GetReplica":                 {it, all, it, it, it},
+	"ListReplicas":               {it, all, it, it, it},
+	"ListReplicaExportLocations": {it, it, it, it, it},
+	"SetReplicaMetadata":         {it, it, it, it, it},
+	"UnsetReplicaMetadata":       {it, it, it, it, it},
+	"SetReplicaKeep":             {it, all, it, noHistory, it},
+	"SetReplicaOffsite":          {it, all, it, it, it},
+	"RecoverReplica":             {it, all, it, it, neverMoves},
+	"CheckRecovery":              {it, all, it, it, it},
+	"RecoverShares":              {it, all, it, it, it},
+	"MendReplica":                {it, all, it, it, it},
+	"ResyncReplica":              {it, all, it, it, it},
+	"ResetReplicaStatus":         {it, it, it, it, it},
+	"ResetReplicaState":          {it, it, it, it, it},
+	"DeleteReplica":              {it, all, it, it, it},
+	"UnmanageReplica":            {it, all, it, noUnmanage, it},
+	"PromoteReplica":             {it, all, promoteGroup, it, neverMoves},
+	"PromoteReplica last_resort": {it, it, it, it, neverMoves}, // the leader forces one member's part of a promotion
+	"PreviewPromotion":           {it, all, promoteGroup, it, neverMoves},
+	"CancelPromotion":            {it, all, whole("replica cancel-promotion GROUP"), it, it},
+	"GetPromotion":               {it, all, it, it, it},
+	"ListPromotions":             {it, all, it, it, it},
+	"ListDivergentCopies":        {it, all, it, it, it},
+	"ListUnknownReplicas":        {it, it, it, it, it},
+	"AdoptUnknownReplica":        {it, all, whole("replica create GROUP"), it, it},
+	"DismissUnknownReplica":      {it, it, it, it, it},
+	"PurgeUnknownReplica":        {it, it, it, it, it},
 
-	"CreateSnapshot":        {it, all, it, it},
-	"CreateSnapshot at":     {it, noCommonPast, it, noHistory},
-	"ManageSnapshot":        {it, noCommonPast, it, noManage},
-	"GetSnapshot":           {it, all, it, it},
-	"ListSnapshots":         {it, all, it, it},
-	"UpdateSnapshot":        {it, it, it, it},
-	"ResetSnapshotStatus":   {it, it, it, it},
-	"DeleteSnapshot":        {it, all, it, it},
-	"UnmanageSnapshot":      {it, all, it, noUnmanage},
-	"GetSnapshotInstance":   {it, it, it, it},
-	"ListSnapshotInstances": {it, it, it, it},
+	"CreateSnapshot":        {it, all, it, it, it},
+	"CreateSnapshot at":     {it, noCommonPast, it, noHistory, it},
+	"ManageSnapshot":        {it, noCommonPast, it, noManage, it},
+	"GetSnapshot":           {it, all, it, it, it},
+	"ListSnapshots":         {it, all, it, it, it},
+	"UpdateSnapshot":        {it, it, it, it, it},
+	"ResetSnapshotStatus":   {it, it, it, it, it},
+	"DeleteSnapshot":        {it, all, it, it, it},
+	"UnmanageSnapshot":      {it, all, it, noUnmanage, it},
+	"GetSnapshotInstance":   {it, it, it, it, it},
+	"ListSnapshotInstances": {it, it, it, it, it},
 
-	"AllowAccess":      {it, all, it, it},
-	"UpdateAccessRule": {it, all, it, it},
-	"DenyAccess":       {it, all, it, it},
-	"GetAccessRule":    {it, it, it, it},
-	"ListAccessRules":  {it, it, it, it},
-	"CreateLock":       {it, it, it, it},
-	"GetLock":          {it, it, it, it},
-	"ListLocks":        {it, it, it, it},
-	"UpdateLock":       {it, it, it, it},
-	"DeleteLock":       {it, it, it, it},
-}
-
-const (
-	neverMoves = "is a backup, which never moves; `tarn recover SHARE --from HOST` brings its data back as new datasets"
-	asItIs     = "is a backup, whose datasets are managed with zfs; `tarn share unmanage SHARE` ends it"
-	notServed  = "is a backup, which has no clients; `tarn share create NAME --from MEMBER --at TIME` makes a share of one of its file systems"
-)
-
-// backupRefusals has the methods that a backup refuses, whichever other kind it is. SHARE stands for its id, and HOST for
-// a host with a copy. MEMBER stands for the id, too, except for a group.
-var backupRefusals = map[Method]string{
-	"PromoteReplica":             neverMoves,
-	"PromoteReplica last_resort": neverMoves,
-	"PreviewPromotion":           neverMoves,
-	"RecoverReplica":             neverMoves,
-	"RevertShare":                "is a backup, whose source tarn never changes; `tarn recover SHARE --from HOST --at TIME` brings an earlier state back beside it",
-	"CreateShare":                notServed,
-	"AllowAccess":                notServed,
-	"ExtendShare":                asItIs,
-	"SoftDeleteShare":            asItIs,
+	"AllowAccess":      {it, all, it, it, notServed},
+	"UpdateAccessRule": {it, all, it, it, it},
+	"DenyAccess":       {it, all, it, it, it},
+	"GetAccessRule":    {it, it, it, it, it},
+	"ListAccessRules":  {it, it, it, it, it},
+	"CreateLock":       {it, it, it, it, it},
+	"GetLock":          {it, it, it, it, it},
+	"ListLocks":        {it, it, it, it, it},
+	"UpdateLock":       {it, it, it, it, it},
+	"DeleteLock":       {it, it, it, it, it},
 }
 
 // reachOf looks a method up for a share. A member that has outlived its group stands for that.
@@ -166,7 +154,7 @@ func (s *state) reachOf(method Method, share *tarnv1.Share) reach {
 
 // CheckMethod returns the refusal of a method that this kind of share cannot take, or nil. field is the request's.
 func (s *state) CheckMethod(method Method, field string, share *tarnv1.Share) *Error {
-	if text := backupRefusals[method]; text != "" && IsBackup(share) {
+	if text := methods[method].backup.refusal; text != "" && IsBackup(share) {
 		words := []string{"SHARE", share.GetId(), "HOST", s.CopyHost(share)}
 		if share.GetTree() == nil {
 			words = append(words, "MEMBER", share.GetId())

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -40,9 +41,59 @@ func TestEveryMethodSaysWhatItDoesWithEachKindOfShare(t *testing.T) {
 		if name, _, _ := strings.Cut(string(method), " "); !known[Method(name)] {
 			t.Errorf("%s is no method", method)
 		}
-		for _, r := range []reach{row.single, row.group, row.member, row.writable} {
+		for _, r := range []reach{row.single, row.group, row.member, row.writable, row.backup} {
 			if r.refusal != "" && !regexp.MustCompile(`(tarn|zfs) [a-z]+`).MatchString(r.refusal) {
 				t.Errorf("the refusal of %s names no command: %s", method, r.refusal)
+			}
+		}
+	}
+}
+
+// manualRows has the methods behind each row of the manual's table of the kinds of shares.
+var manualRows = map[string][]Method{
+	"add a replica":                              {"CreateReplica"},
+	"continue from another tool's copy":          {"CreateReplica from_dataset", "ManageReplicaPreview"},
+	"promote a copy":                             {"PromoteReplica", "PreviewPromotion"},
+	"allow NFS clients":                          {"AllowAccess"},
+	"keep a history":                             {"GetShareHistory", "GetShareRetention", "SetReplicaKeep"},
+	"take a user's snapshot":                     {"CreateSnapshot"},
+	"keep an earlier state as a user's snapshot": {"CreateSnapshot at", "ManageSnapshot"},
+	"make a share of the past":                   {"CreateShare from_share_id"},
+	"revert":                                     {"RevertShare"},
+	"change the RPO and other settings":          {"SetShareSpecs"},
+	"resize with tarn":                           {"ExtendShare", "ShrinkShare"},
+	"delete softly":                              {"SoftDeleteShare"},
+	"unmanage, and keep the datasets":            {"UnmanageShare"},
+}
+
+// A cell of that table says "no" exactly where the methods of its row refuse.
+func TestManualSaysWhatEachKindOfShareCanDo(t *testing.T) {
+	page, err := os.ReadFile("../docs/start/concepts.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	columns := []string{"single share", "tree", "one member", "writable share", "backup"}
+	_, table, _ := strings.Cut(string(page), "| you can | "+strings.Join(columns, " | ")+" |\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	lines := strings.Split(table, "\n")[1:]
+	if len(lines) != len(manualRows) {
+		t.Fatalf("the table with the columns %q has %d rows, want %d", columns, len(lines), len(manualRows))
+	}
+	for _, line := range lines {
+		cells := strings.Split(strings.Trim(line, "| "), " | ")
+		task, answers := cells[0], cells[1:]
+		if manualRows[task] == nil || len(answers) != len(columns) {
+			t.Fatalf("unknown or incomplete row: %s", line)
+		}
+		for _, method := range manualRows[task] {
+			row, known := methods[method]
+			if !known {
+				t.Fatalf("%s has no row", method)
+			}
+			for i, r := range []reach{row.single, row.group, row.member, row.writable, row.backup} {
+				if (answers[i] == "no") != (r.refusal != "") {
+					t.Errorf("%s, %s: the manual says %q, but the refusal of %s is %q", task, columns[i], answers[i], method, r.refusal)
+				}
 			}
 		}
 	}
