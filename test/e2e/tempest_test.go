@@ -68,7 +68,7 @@ type tempestResult struct{ Test, Verdict, Text string }
 // TestTempest runs the replication tests of Manila's own suite. Exactly those fail that the manual lists.
 func TestTempest(t *testing.T) {
 	c := start(t, dev.Options{Servers: 1, Agents: 4, Zones: 2})
-	manual, err := os.ReadFile("../../docs/use/manila.md")
+	manual, err := os.ReadFile("../../docs/internals/tempest.md")
 	if err != nil {
 		t.Fatal(err)
 	}
