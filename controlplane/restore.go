@@ -47,7 +47,7 @@ func Restore(ctx context.Context, cfg Config, f io.ReadSeeker) (Restored, error)
 		return Restored{}, err
 	}
 	if mine := n.material.Identity().Cluster; mine != summary.Cluster {
-		return Restored{}, fmt.Errorf("the backup is of cluster %q, the certificate in %s of %q: use the pki directory of %q",
+		return Restored{}, fmt.Errorf("the control-plane backup is of cluster %q, the certificate in %s of %q: use the pki directory of %q",
 			summary.Cluster, n.cfg.PKIDir, mine, summary.Cluster)
 	}
 	out := Restored{Summary: summary, NodeID: n.id}

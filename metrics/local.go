@@ -88,6 +88,6 @@ func (l Local) emit(to scrape) {
 	to.gauge("tarn_control_contact_age_seconds", "Time since the control plane last answered.", l.ControlContact)
 	to.gauge("tarn_deadman_up", "1 while the dead-man, which enforces the end of the lease, is running.", boolValue(l.DeadmanUp))
 	for pool, n := range l.OrphanDatasets {
-		to.gauge("tarn_orphan_datasets", "Datasets that have tarn's marks but are not assigned to this host.", float64(n), "pool", pool)
+		to.gauge("tarn_orphan_datasets", "Datasets that have tarn's properties but are not assigned to this host.", float64(n), "pool", pool)
 	}
 }

@@ -17,9 +17,9 @@ import (
 
 var (
 	// ErrDamaged means that a file is not a backup, or has changed since it was written.
-	ErrDamaged = errors.New("backup is damaged")
+	ErrDamaged = errors.New("control-plane backup is damaged")
 	// ErrNewer means that a newer version of tarn wrote the file.
-	ErrNewer = errors.New("backup is of a newer version of tarn")
+	ErrNewer = errors.New("control-plane backup is of a newer version of tarn")
 )
 
 // maxHead bounds the two lines before the state, in bytes.
@@ -43,7 +43,7 @@ type Summary struct {
 func Check(f io.ReadSeeker) (Summary, error) {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
-		return Summary{}, fmt.Errorf("read backup: %w", err)
+		return Summary{}, fmt.Errorf("read control-plane backup: %w", err)
 	}
 	s, err := readHead(f, size)
 	if err != nil {
@@ -74,7 +74,7 @@ func Check(f io.ReadSeeker) (Summary, error) {
 // format. The reader uses f, so f must stay open and must not be moved.
 func State(f io.ReadSeeker, s Summary) (io.Reader, error) {
 	if _, err := f.Seek(s.stateAt, io.SeekStart); err != nil {
-		return nil, fmt.Errorf("read backup: %w", err)
+		return nil, fmt.Errorf("read control-plane backup: %w", err)
 	}
 	return io.LimitReader(f, s.StateSize), nil
 }
@@ -84,11 +84,11 @@ func State(f io.ReadSeeker, s Summary) (io.Reader, error) {
 func readHead(f io.ReadSeeker, size int64) (Summary, error) {
 	s := Summary{Size: size}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return s, fmt.Errorf("read backup: %w", err)
+		return s, fmt.Errorf("read control-plane backup: %w", err)
 	}
 	head, err := io.ReadAll(io.LimitReader(f, maxHead))
 	if err != nil {
-		return s, fmt.Errorf("read backup: %w", err)
+		return s, fmt.Errorf("read control-plane backup: %w", err)
 	}
 	first, rest, found := bytes.Cut(head, []byte("\n"))
 	number, ours := strings.CutPrefix(string(first), magic)
@@ -117,15 +117,15 @@ func readHead(f io.ReadSeeker, size int64) (Summary, error) {
 
 func checkSum(f io.ReadSeeker, size int64) error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return fmt.Errorf("read backup: %w", err)
+		return fmt.Errorf("read control-plane backup: %w", err)
 	}
 	sum := sha256.New()
 	if _, err := io.CopyN(sum, f, size-sha256.Size); err != nil {
-		return fmt.Errorf("read backup: %w", err)
+		return fmt.Errorf("read control-plane backup: %w", err)
 	}
 	var trailer [sha256.Size]byte
 	if _, err := io.ReadFull(f, trailer[:]); err != nil {
-		return fmt.Errorf("read backup: %w", err)
+		return fmt.Errorf("read control-plane backup: %w", err)
 	}
 	if !bytes.Equal(trailer[:], sum.Sum(nil)) {
 		return fmt.Errorf("%w: its checksum is wrong; take another copy", ErrDamaged)

@@ -22,7 +22,7 @@ const (
 )
 
 // ErrSealed means that a sealed backup cannot be decrypted.
-var ErrSealed = errors.New("the backup is damaged, or was encrypted for another ca.key")
+var ErrSealed = errors.New("the control-plane backup is damaged, or was encrypted for another ca.key")
 
 func newCipher(secret, salt []byte) (cipher.AEAD, error) {
 	key, err := hkdf.Key(sha256.New, secret, salt, sealedMagic, 32)

@@ -52,16 +52,16 @@ func Write(w io.Writer, info Info, state io.WriterTo) error {
 	out := io.MultiWriter(w, sum)
 	head, err := json.Marshal(info)
 	if err != nil {
-		return fmt.Errorf("encode backup: %w", err)
+		return fmt.Errorf("encode control-plane backup: %w", err)
 	}
 	if _, err := fmt.Fprintf(out, "%s%d\n%s\n", magic, Format, head); err != nil {
-		return fmt.Errorf("write backup: %w", err)
+		return fmt.Errorf("write control-plane backup: %w", err)
 	}
 	if _, err := state.WriteTo(out); err != nil {
-		return fmt.Errorf("write backup: %w", err)
+		return fmt.Errorf("write control-plane backup: %w", err)
 	}
 	if _, err := w.Write(sum.Sum(nil)); err != nil {
-		return fmt.Errorf("write backup: %w", err)
+		return fmt.Errorf("write control-plane backup: %w", err)
 	}
 	return nil
 }

@@ -191,7 +191,7 @@ groups:
           runbook: tarn runbook TarnEpochFell
           summary: >-
             Fencing epoch of share {{ or $labels.share_name $labels.share }} fell
-          description: State was restored from an old backup. Fence every host of the share before going on.
+          description: State was restored from an old control-plane backup. Fence every host of the share before going on.
       - alert: TarnDeadmanDown
         expr: >-
           (tarn_deadman_up == 0 and on (instance) tarn_lease_shares > 0)
@@ -438,7 +438,7 @@ groups:
         annotations:
           runbook: tarn runbook TarnOrphanDatasets
           summary: Pool {{ $labels.pool }} holds datasets that nobody asked for
-          description: "{{ $value }} datasets carry tarn's marks but are assigned to no replica here. They are unmounted and never destroyed by tarn; `tarn host orphans list` shows them."
+          description: "{{ $value }} datasets carry tarn's properties but are assigned to no replica here. They are unmounted and never destroyed by tarn; `tarn host orphans list` shows them."
 
   - name: tarn-retention
     interval: 1m

@@ -241,7 +241,7 @@ tests:
             exp_annotations:
               runbook: tarn runbook TarnEpochFell
               summary: Fencing epoch of share s fell
-              description: State was restored from an old backup. Fence every host of the share before going on.
+              description: State was restored from an old control-plane backup. Fence every host of the share before going on.
       - eval_time: 2m
         alertname: TarnDeadmanDown
         exp_alerts:
@@ -257,7 +257,7 @@ tests:
             exp_annotations:
               runbook: tarn runbook TarnOrphanDatasets
               summary: Pool p holds datasets that nobody asked for
-              description: 1 datasets carry tarn's marks but are assigned to no replica here. They are unmounted and never destroyed by tarn; `tarn host orphans list` shows them.
+              description: 1 datasets carry tarn's properties but are assigned to no replica here. They are unmounted and never destroyed by tarn; `tarn host orphans list` shows them.
 
   - name: what enforces leases is out of order, a lost host was not switched off, automatic failovers
     interval: 1m

@@ -157,7 +157,7 @@ func (f *auditedFile) compare(records []*tarnv1.AuditRecord) error {
 		return nil
 	}
 	if newest := newestSeq(records); f.HeadSeq > newest {
-		return fail(exitFailure, "%s: has record %d, and the cluster's newest is %d: records were taken out, or the cluster was restored from a backup", f.Path, f.HeadSeq, newest).
+		return fail(exitFailure, "%s: has record %d, and the cluster's newest is %d: records were taken out, or the cluster was restored from a control-plane backup", f.Path, f.HeadSeq, newest).
 			next("after a restore the files of before are a history of their own: verify them with --offline")
 	}
 	f.History = historyGone
@@ -211,7 +211,7 @@ func (f *auditedFile) print(w io.Writer) {
 		fmt.Fprintf(w, "%s: %d records are missing: the node was away for too long, other nodes have them\n", f.Path, f.Gaps)
 	}
 	if f.Forks > 0 {
-		fmt.Fprintf(w, "%s: the cluster was restored from a backup %d times\n", f.Path, f.Forks)
+		fmt.Fprintf(w, "%s: the cluster was restored from a control-plane backup %d times\n", f.Path, f.Forks)
 	}
 }
 

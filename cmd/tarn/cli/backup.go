@@ -19,7 +19,7 @@ const backupLimits = "a backup is never promoted, reverted or served to clients;
 func (c *replicateCmd) printBackupPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
 	found := plan.GetPreview().GetFinding()
 	fmt.Fprintf(w, "%s on %s (%s) becomes the backup %s, of type %s:\n", c.Dataset, req.GetFromHost(), bytesText(copiedBytes(found)), req.GetName(), plan.GetShareType())
-	fmt.Fprintln(w, "  it gets snapshots, bookmarks and tarn's marks; its mounts and its other properties stay as they are")
+	fmt.Fprintln(w, "  it gets snapshots, bookmarks and the properties tarn:*; its mounts and its other properties stay as they are")
 	fmt.Fprintf(w, "  %s\n", backupLimits)
 	if c.Recursive {
 		printTreePlan(w, found.GetTree(), req.GetToHost())

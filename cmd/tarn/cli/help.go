@@ -34,7 +34,8 @@ tarn setup --leave                     # give all datasets back, and stop using 
 	"replicate": `tarn replicate tank/home --to s2                         # one dataset
 tarn replicate -r tank/users --to s2                     # a dataset and all below it
 tarn replicate -r tank/users --to s1#usb                 # a further copy, after tarn setup --pool usb
-tarn replicate tank/home --to s2 --allow 192.0.2.0/24    # and let NFS clients in`,
+tarn replicate tank/home --to s2 --allow 192.0.2.0/24    # and let NFS clients in
+tarn replicate -r rpool --to s2 --backup                 # a whole pool, with its volumes`,
 	"list": `tarn list
 tarn list --watch`,
 	"status": `tarn status
@@ -50,7 +51,8 @@ tarn file history /tank/home/ann           # the entries that were deleted or ch
 tarn file restore /tank/home/ann/q4.ods --at yesterday --overwrite    # a spoilt one
 tarn file restore /tank/home/ann --to /var/tmp                        # as root on the host of a copy`,
 	"promote": `tarn promote tank/home --to s2
-tarn promote tank/home --to s1 --dry-run`,
+tarn promote tank/home --to s1 --dry-run
+tarn promote tank/home --to s2 --force --reason 'the pool is lost'`,
 	"takeover": `tarn takeover --s1-is-off    # on s2, after you have made sure that s1 is off`,
 	"recover": `tarn recover users/bob --from box                     # from an off-site host
 tarn recover photos --from s1#usb --into tank/old     # from a second pool, as a new share`,
@@ -62,6 +64,18 @@ func addExamples(k *kong.Kong) error {
 	return kong.Visit(k.Model, func(v kong.Visitable, next kong.Next) error {
 		if node, ok := v.(*kong.Node); ok && examples[node.Path()] != "" {
 			node.Detail = "Examples:\n\n  " + strings.ReplaceAll(examples[node.Path()], "\n", "\n  ")
+		}
+		return next(nil)
+	})
+}
+
+// hideTimesOfGroupSnapshot hides the flags that `group snapshot` shares with `snapshot create`, but that a group refuses.
+func hideTimesOfGroupSnapshot(k *kong.Kong) error {
+	return kong.Visit(k.Model, func(v kong.Visitable, next kong.Next) error {
+		if node, ok := v.(*kong.Node); ok && node.Path() == "group snapshot" {
+			for _, flag := range node.Flags {
+				flag.Hidden = flag.Hidden || flag.Name == "at" || flag.Name == "consistent"
+			}
 		}
 		return next(nil)
 	})

@@ -18,7 +18,7 @@ import (
 )
 
 type offsiteCmd struct {
-	List    local.OffsiteListCmd    `cmd:"" help:"On the off-site host: list its shares, their states and backups, and the orders that wait."`
+	List    local.OffsiteListCmd    `cmd:"" help:"On the off-site host: list its shares, their states, the control-plane backups, and the orders that wait."`
 	Mount   offsiteMount            `cmd:"" help:"On the off-site host: mount a state of a share, or of a whole tree, read-only."`
 	Unmount local.OffsiteUnmountCmd `cmd:"" help:"On the off-site host: unmount such a state."`
 	Release local.OffsiteReleaseCmd `cmd:"" help:"On the off-site host: carry out the orders that wait for the hold time."`

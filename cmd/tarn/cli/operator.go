@@ -11,7 +11,7 @@ import (
 type operatorCmd struct {
 	Raft  raftCmd         `cmd:"" help:"Members of the control plane's Raft cluster."`
 	Token tokenCmd        `cmd:"" help:"Join tokens."`
-	State local.BackupCmd `cmd:"" name:"snapshot" help:"Backups of the control plane's state."`
+	State local.BackupCmd `cmd:"" name:"snapshot" help:"Save, inspect and restore control-plane backups."`
 	Audit auditCmd        `cmd:"" help:"The cluster's audit log."`
 
 	Gossip gossipCmd `cmd:"" help:"The encryption key of the gossip ring."`

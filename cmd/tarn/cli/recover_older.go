@@ -19,13 +19,13 @@ import (
 
 // recoverNewest starts the recovery of each lost share on the host to, and waits until all are served.
 func (c *offsiteRecover) recoverNewest(ctx context.Context, a *app, to string) error {
-	fmt.Fprintf(a.stderr, "%s, so only the newest state of the shares in the backup comes back. After their upgrade every state of every copy does.\n", errOlderCluster)
+	fmt.Fprintf(a.stderr, "%s, so only the newest state of the shares in the control-plane backup comes back. After their upgrade every state of every copy does.\n", errOlderCluster)
 	lost, plan, err := c.findLost(ctx, a, to)
 	if err != nil {
 		return err
 	}
 	if len(lost) == 0 {
-		return fail(exitNotFound, "no share of which %s has a complete copy is lost", c.From).next("after the upgrade, the command also finds shares that the backup does not know")
+		return fail(exitNotFound, "no share of which %s has a complete copy is lost", c.From).next("after the upgrade, the command also finds shares that the control-plane backup does not know")
 	}
 	for _, s := range plan.GetShares() {
 		fmt.Fprintf(a.stderr, "%q comes back to %s\n", s.GetName(), to)

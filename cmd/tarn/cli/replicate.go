@@ -25,7 +25,7 @@ import (
 type replicateCmd struct {
 	command.YesFlag
 	Dataset   string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
-	Recursive bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree."`
+	Recursive bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree. Volumes need --backup."`
 	Exclude   []string      `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
 	Backup    bool          `help:"Make a backup: any dataset fits, also a pool's root or a volume, and stays as it is. A backup is never promoted."`
 	WithKeys  bool          `help:"With --backup, as root: confirm that an off-site host may get tarn's own keys unencrypted."`

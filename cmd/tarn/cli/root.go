@@ -25,7 +25,7 @@ type root struct {
 	Status    statusCmd       `cmd:"" group:"everyday" help:"Show the health of the cluster, and its problems."`
 	History   shareHistory    `cmd:"" group:"everyday" help:"List the earlier states of a share."`
 	File      fileCmd         `cmd:"" group:"everyday" help:"Find and restore earlier versions of files and directories."`
-	Promote   promoteCmd      `cmd:"" group:"everyday" help:"Move a share or a tree to its copy, without loss."`
+	Promote   promoteCmd      `cmd:"" group:"everyday" help:"Move a share or a tree to its copy. Only --force can lose writes."`
 	Takeover  takeoverCmd     `cmd:"" group:"everyday" help:"Take over the shares of a server that is off."`
 	Recover   recoverCmd      `cmd:"" group:"everyday" help:"Bring a lost share, a member or a backup back from a copy."`
 	Doctor    local.DoctorCmd `cmd:"" group:"everyday" help:"Check this machine, and print a fix for each problem."`
@@ -54,7 +54,7 @@ type root struct {
 	Prometheus       prometheusCmd       `cmd:"" group:"cluster" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`
 	Runbook          runbookCmd          `cmd:"" group:"cluster" help:"Print the instructions for handling an alert."`
 	Operator         operatorCmd         `cmd:"" group:"cluster" help:"Administration of the control plane."`
-	Restore          local.RestoreCmd    `cmd:"" group:"cluster" help:"Restore the control plane from a backup, on this machine. For files see tarn file."`
+	Restore          local.RestoreCmd    `cmd:"" group:"cluster" help:"Restore a control-plane backup on this machine. For files see tarn file."`
 
 	User         userCmd         `cmd:"" group:"tenants" help:"Users with a token, and revoked certificates."`
 	Policy       policyCmd       `cmd:"" group:"tenants" help:"Rules for which users may perform which actions."`
@@ -180,6 +180,7 @@ func newParser(grammar *root, a *app, exit func(int), more ...kong.Option) (*kon
 		helpVariables,
 		kong.Help(printHelp),
 		kong.PostBuild(addExamples),
+		kong.PostBuild(hideTimesOfGroupSnapshot),
 		kong.Writers(a.stdout, a.stderr),
 		kong.Exit(exit),
 		// Parse a negative number as a value, not as a flag: the server decides whether it is valid.

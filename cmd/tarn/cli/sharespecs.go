@@ -90,7 +90,7 @@ func plainRate(text string) string {
 // specFlags override extra specs of the share type for a single share.
 type specFlags struct {
 	clientSpecs
-	Rpo             string   `help:"How far a replica may lag (tarn:rpo). This flag and the following ones are for operators only." placeholder:"DURATION"`
+	Rpo             string   `help:"Recovery point objective: how far a copy may be behind (tarn:rpo). This flag and the following ones are for operators only." placeholder:"DURATION"`
 	RateLimit       string   `help:"Limit of each replication stream in bytes per second, such as 10M; 0 means no limit (tarn:rate_limit)." placeholder:"RATE"`
 	Keep            string   `help:"Retention policy for replication snapshots, such as 24h:1h,30d:1d; none keeps only the newest (tarn:keep)." placeholder:"POLICY"`
 	AutoFailover    string   `help:"Fail over automatically if the lost writes span at most this time; off disables it (tarn:auto_failover)." placeholder:"DURATION"`

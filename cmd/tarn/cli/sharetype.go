@@ -47,7 +47,7 @@ type shareTypeCreate struct {
 	Name            string   `arg:"" help:"Unique name."`
 	Description     string   `help:"Description, as free text."`
 	ReplicationType string   `help:"Short for --spec replication_type=VALUE: readable, dr or writable (experimental)."`
-	Rpo             string   `help:"Short for --spec tarn:rpo=DURATION."`
+	Rpo             string   `help:"Recovery point objective: how far a copy may be behind. Short for --spec tarn:rpo=DURATION."`
 	Snapshots       bool     `negatable:"" default:"true" help:"Set the extra specs snapshot_support and create_share_from_snapshot_support: both true, or both false with --no-snapshots. Encrypted types get no clones."`
 	Spec            []string `short:"e" aliases:"extra-spec,extra-specs" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec; repeatable. docs/reference/share-types.md lists them."`
 	Dhss            bool     `name:"driver-handles-share-servers" help:"Set the extra spec driver_handles_share_servers to true. It is false by default."`

@@ -25,15 +25,15 @@ import (
 
 // BackupCmd is `tarn operator snapshot`, which saves, inspects and restores the control plane's state.
 type BackupCmd struct {
-	Save    stateSave    `cmd:"" help:"Save the control plane's whole state to a file."`
-	Inspect stateInspect `cmd:"" help:"Verify a backup and summarize its contents. Needs no cluster."`
-	Restore stateRestore `cmd:"" help:"Restore a lost control plane from a backup, on a stopped node with an empty data directory."`
+	Save    stateSave    `cmd:"" help:"Save a control-plane backup: a file with all records of the cluster."`
+	Inspect stateInspect `cmd:"" help:"Verify a control-plane backup and summarize its contents. Needs no cluster."`
+	Restore stateRestore `cmd:"" help:"Restore a control-plane backup on a stopped node with an empty data directory."`
 }
 
 type stateSave struct {
 	File string `arg:"" optional:"" help:"File to write. It must not exist." type:"path"`
-	Into string `help:"Write the backup into this directory, named by its time, instead of to a given file." type:"path" placeholder:"DIR"`
-	Keep int    `help:"With --into: number of backups to keep, including the new one; 0 keeps all." placeholder:"N"`
+	Into string `help:"Write the control-plane backup into this directory, named by its time, instead of to a given file." type:"path" placeholder:"DIR"`
+	Keep int    `help:"With --into: number of files to keep, including the new one; 0 keeps all." placeholder:"N"`
 }
 
 // Run writes the backup to a temporary file beside the target, verifies it, and only then links it
@@ -43,7 +43,7 @@ func (c *stateSave) Run(ctx context.Context, a *App, api *client.Client) error {
 		return err
 	}
 	if _, err := os.Lstat(c.File); err == nil {
-		return command.Fail(command.ExitRefused, "%s exists", c.File).Next("choose another name: a backup is never overwritten")
+		return command.Fail(command.ExitRefused, "%s exists", c.File).Next("choose another name: a control-plane backup is never overwritten")
 	}
 	// Sweep first, to free space. A failed sweep is reported but does not prevent the backup.
 	swept := c.sweepParts()
@@ -120,7 +120,7 @@ func rewind(f *os.File) error {
 }
 
 type stateInspect struct {
-	File string `arg:"" help:"Backup file from tarn operator snapshot save." type:"path"`
+	File string `arg:"" help:"Control-plane backup from tarn operator snapshot save." type:"path"`
 }
 
 func (c *stateInspect) Run(a *App) error {
@@ -152,7 +152,7 @@ func stateFailure(path string, err error) error {
 	case errors.Is(err, backup.ErrNewer):
 		return command.Fail(command.ExitRefused, "%s: %w", path, err).Next("install the tarn that wrote it, or a newer one, and repeat")
 	case errors.Is(err, backup.ErrDamaged):
-		return command.Fail(command.ExitRefused, "%s: %w", path, err).Next("take an older backup; `tarn operator snapshot inspect` checks it")
+		return command.Fail(command.ExitRefused, "%s: %w", path, err).Next("take an older control-plane backup; `tarn operator snapshot inspect` checks it")
 	case errors.Is(err, controlplane.ErrClusterRuns):
 		return command.Fail(command.ExitRefused, "%w", err).Next("`tarn runbook restore` has the procedure")
 	}
@@ -160,7 +160,7 @@ func stateFailure(path string, err error) error {
 }
 
 type stateRestore struct {
-	File   string `arg:"" help:"Backup file from tarn operator snapshot save." type:"path"`
+	File   string `arg:"" help:"Control-plane backup from tarn operator snapshot save." type:"path"`
 	Config string `arg:"" name:"config" help:"controlplane.toml of the node. The node must be stopped and its data directory empty." type:"path"`
 }
 

@@ -53,7 +53,7 @@ func (c *stateSave) sweepParts() error {
 	}
 	entries, err := os.ReadDir(c.Into)
 	if err != nil {
-		return fmt.Errorf("look for unfinished backups: %w", err)
+		return fmt.Errorf("look for unfinished control-plane backups: %w", err)
 	}
 	for _, e := range entries {
 		name, part := strings.CutSuffix(e.Name(), partSuffix)
@@ -71,13 +71,13 @@ func sweepPart(path string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("remove an unfinished backup: %w", err)
+		return fmt.Errorf("remove an unfinished control-plane backup: %w", err)
 	}
 	if lock(f) != nil || !isAt(f, path) {
 		return f.Close()
 	}
 	if err := errors.Join(os.Remove(path), f.Close()); err != nil {
-		return fmt.Errorf("remove an unfinished backup: %w", err)
+		return fmt.Errorf("remove an unfinished control-plane backup: %w", err)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func (c *stateSave) removeOld() error {
 	}
 	entries, err := os.ReadDir(c.Into)
 	if err != nil {
-		return fmt.Errorf("look for old backups: %w", err)
+		return fmt.Errorf("look for old control-plane backups: %w", err)
 	}
 	var others []string
 	for _, e := range entries {
@@ -53,7 +53,7 @@ func (c *stateSave) removeOld() error {
 		err = errors.Join(err, os.Remove(filepath.Join(c.Into, name)))
 	}
 	if err != nil {
-		return fmt.Errorf("remove old backups: %w", err)
+		return fmt.Errorf("remove old control-plane backups: %w", err)
 	}
 	return nil
 }

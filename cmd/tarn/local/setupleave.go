@@ -167,7 +167,7 @@ func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, end
 func printDeparture(w io.Writer, d *agent.Departure) {
 	for _, l := range d.Datasets {
 		if l.OfBackup() {
-			fmt.Fprintf(w, "%s belongs to a backup, and only loses tarn's marks\n", l.Name)
+			fmt.Fprintf(w, "%s belongs to a backup, and only loses tarn's properties\n", l.Name)
 			continue
 		}
 		what := "a read-only copy"

@@ -27,14 +27,14 @@ func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
 		return err
 	}
 	if len(all) == 0 && former == pool {
-		fmt.Fprintf(a.Stdout, "pool %s has no dataset with the name and the received marks of a replica; nothing is changed\n", pool)
+		fmt.Fprintf(a.Stdout, "pool %s has no dataset with the name and the received properties of a replica; nothing is changed\n", pool)
 		return nil
 	}
 	for _, r := range all {
 		fmt.Fprintf(a.Stdout, "%s becomes a replica again, with its state of %s\n", r.Dataset, r.Newest.Creation.Format(time.RFC3339))
 	}
 	if len(all) > 0 && !c.DryRun {
-		if err := a.Confirm(ctx, c.Yes, "If these are old backups, their shares go back to those states."); err != nil {
+		if err := a.Confirm(ctx, c.Yes, "If these are outdated copies, their shares go back to those states."); err != nil {
 			return err
 		}
 	}
