@@ -79,7 +79,7 @@ func (r *reporter) send(ctx context.Context) error {
 		}
 		// If the leader still wants a full report, for example because this one was incomplete, try
 		// again with the next change.
-		failing, full = false, want
+		failing, full, next = false, want, r.leader.due(next)
 		timer.Reset(time.Until(next))
 	}
 }
@@ -92,7 +92,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
-	r.leader.abridge(req, r.lease.workers.assignment)
+	r.leader.abridge(req, time.Now(), r.lease.workers.assignment)
 	if full {
 		req.Pools = r.pools.reports()
 		req.Connections = r.clients.report(r.lease.workers.assignments())
@@ -104,14 +104,15 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	r.pools.orphans.Tell(req)
 	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
 	resp, err := call(ctx, r.control, "Report", callTimeout, r.control.Report, r.encodable(req))
-	r.leader.answered(resp)
 	if err != nil {
 		if _, unfit := proto.Marshal(req); unfit != nil {
 			r.mends = true
 		}
 		r.reports.giveBack(req)
+		r.leader.failed(req)
 		r.inquiries.notSent(req.GetAnswers(), err)
 	} else {
+		r.leader.answered(resp, time.Now())
 		r.pools.clocks.Hear(resp)
 		r.peers.revoke(resp.GetRevocations())
 		r.inquiries.sent(req.GetAnswers())

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"math/rand/v2"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -10,7 +11,8 @@ import (
 )
 
 const (
-	// fullEvery is the number of abridged reports after which one names all replicas again.
+	// fullEvery is the least number of abridged reports after which one names all replicas again. Up to as many more
+	// are added at random, so that the hosts do not stay in step after a change of leader.
 	fullEvery = 60
 	// maxLagSlack exceeds the interval in which a source looks for writes, by which the lag of an idle copy varies.
 	maxLagSlack = 6 * time.Second
@@ -20,17 +22,23 @@ const (
 // are still true, so that an unchanged replica costs the leader nothing. The zero value means that they are unknown.
 type leadersReports struct {
 	byReplica map[string]*tarnv1.ReplicaReport
-	abridged  int // reports in a row
+	left      int       // reports that may still be abridged
+	turn      time.Time // when the leader wants all replicas named; zero if it has not asked
+	// understood is true if the leader that answered last takes abridged reports.
+	understood bool
 }
 
 // abridge removes the replicas that the leader knows from a full report. It records the others as known.
-func (l *leadersReports) abridge(req *tarnv1.ReportRequest, assignment func(replicaID string) *tarnv1.Assignment) {
+func (l *leadersReports) abridge(req *tarnv1.ReportRequest, now time.Time, assignment func(replicaID string) *tarnv1.Assignment) {
+	if !l.turn.IsZero() && !now.Before(l.turn) {
+		*l = leadersReports{understood: l.understood}
+	}
 	switch {
 	case req.GetFull() && l.mayAbridge(req.GetReplicas()):
 		req.Full, req.RestUnchanged = false, true
-		l.abridged++
+		l.left--
 	case req.GetFull():
-		*l = leadersReports{byReplica: make(map[string]*tarnv1.ReplicaReport, len(req.GetReplicas()))}
+		*l = leadersReports{byReplica: make(map[string]*tarnv1.ReplicaReport, len(req.GetReplicas())), left: fullEvery + rand.N(fullEvery), understood: l.understood}
 	case l.byReplica == nil:
 		return
 	}
@@ -55,14 +63,36 @@ func (l *leadersReports) mayAbridge(all []*tarnv1.ReplicaReport) bool {
 			known++
 		}
 	}
-	return l.byReplica != nil && known == len(l.byReplica) && l.abridged < fullEvery
+	return l.understood && l.byReplica != nil && known == len(l.byReplica) && l.left > 0
 }
 
-// answered takes the leader's response to the last report, which is nil if none came.
-func (l *leadersReports) answered(resp *tarnv1.ReportResponse) {
-	if resp.GetWantFull() || !resp.GetTakesUnchanged() {
+// answered takes the leader's response to a report.
+func (l *leadersReports) answered(resp *tarnv1.ReportResponse, now time.Time) {
+	switch l.understood = resp.GetTakesUnchanged(); {
+	case !l.understood:
 		*l = leadersReports{}
+	case resp.GetWantFull() && l.byReplica != nil && l.turn.IsZero():
+		l.turn = now.Add(resp.GetFullAfter().AsDuration())
 	}
+}
+
+// failed makes the next report repeat the changes of one that may be lost. A list of all replicas is not repeated: the
+// leader sees the gap in the sequence, and gives the host another turn.
+func (l *leadersReports) failed(req *tarnv1.ReportRequest) {
+	if req.GetFull() || l.byReplica == nil {
+		return
+	}
+	for _, r := range req.GetReplicas() {
+		l.byReplica[r.GetReplicaId()] = &tarnv1.ReplicaReport{}
+	}
+}
+
+// due returns the time of the next full report: regular, or the host's turn if that is earlier.
+func (l *leadersReports) due(regular time.Time) time.Time {
+	if l.turn.IsZero() || l.turn.After(regular) {
+		return regular
+	}
+	return l.turn
 }
 
 // has reports whether the leader's report equals now. Its lag may be larger by up to slack, and never smaller.

@@ -40,16 +40,16 @@ func (l *reportLine) send(replicas map[string]*tarnv1.ReplicaReport, loseRequest
 	for _, r := range replicas {
 		req.Replicas = append(req.Replicas, proto.CloneOf(r))
 	}
-	l.known.abridge(req, func(string) *tarnv1.Assignment { return &tarnv1.Assignment{Rpo: durationpb.New(time.Minute)} })
+	l.known.abridge(req, l.now, func(string) *tarnv1.Assignment { return &tarnv1.Assignment{Rpo: durationpb.New(time.Minute)} })
 	l.named += len(req.GetReplicas())
 	var resp *tarnv1.ReportResponse
 	if req.RestUnchanged = req.GetRestUnchanged() && !l.older; !loseRequest {
 		resp = &tarnv1.ReportResponse{WantFull: l.leader.Report(req, l.now), TakesUnchanged: !l.older}
 	}
-	if loseResponse {
-		resp = nil
-	}
-	if l.known.answered(resp); resp == nil || resp.GetWantFull() {
+	if loseRequest || loseResponse {
+		l.known.failed(req)
+		l.send(replicas, false, false)
+	} else if l.known.answered(resp, l.now); resp.GetWantFull() {
 		l.send(replicas, false, false)
 	}
 }
@@ -101,5 +101,22 @@ func TestIdleCopyIsRarelyReported(t *testing.T) {
 	}
 	if lag := l.leader.Observation("a", l.now.Add(time.Hour)).GetLag().AsDuration(); lag < time.Hour {
 		t.Errorf("after an hour of silence the lag is %s", lag)
+	}
+}
+
+func TestHostNamesAllReplicasAtItsTurn(t *testing.T) {
+	l := newReportLine(t)
+	replicas := map[string]*tarnv1.ReplicaReport{"a": idleCopy("a", time.Second)}
+	l.send(replicas, false, false)
+	l.known.answered(&tarnv1.ReportResponse{WantFull: true, TakesUnchanged: true, FullAfter: durationpb.New(7 * time.Second)}, l.now)
+	begun := l.now
+	for _, want := range []struct {
+		after time.Duration
+		named int
+	}{{5 * time.Second, 0}, {7 * time.Second, 1}, {12 * time.Second, 0}} {
+		l.now, l.named = l.known.due(l.now.Add(5*time.Second)), 0
+		if l.send(replicas, false, false); l.now.Sub(begun) != want.after || l.named != want.named {
+			t.Errorf("after %s a report names %d replicas, want %v", l.now.Sub(begun), l.named, want)
+		}
 	}
 }

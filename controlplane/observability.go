@@ -141,10 +141,7 @@ func (n *Node) fleet() metrics.Fleet {
 	}
 	var counting sync.WaitGroup
 	counting.Go(func() { f.Problems = sampleProblems(api.CountProblems(n.services)) })
-	for s := range v.Shares() {
-		n.sampleShare(&f, v, s, now)
-	}
-	n.sampleService(&f, v, now)
+	n.sampleShares(&f, v, now)
 	counting.Wait()
 	return f
 }
@@ -162,16 +159,20 @@ func sampleProblems(counts []*tarnv1.ProblemCount, explained map[tarnv1.ProblemK
 	return all
 }
 
-// sampleService adds to each share's sample whether it is served, and whether its automatic failover
-// is blocked.
-func (n *Node) sampleService(f *metrics.Fleet, v *raftfsm.View, now time.Time) {
+// sampleShares adds all shares and replicas to a sample that has the hosts.
+func (n *Node) sampleShares(f *metrics.Fleet, v *raftfsm.View, now time.Time) {
+	replicas := 0
+	for _, h := range f.Hosts {
+		replicas += h.Replicas
+	}
+	f.Shares, f.Replicas = slices.Grow(f.Shares, replicas/2), slices.Grow(f.Replicas, replicas)
 	policy, observed := n.policy(), n.soft.Snapshot(now, n.leases)
 	serving := api.Serving(policy, v, n.soft, n.leases, false)
-	i := 0
 	for s := range v.Shares() {
-		f.Shares[i].Served = servedValue(serving(s))
-		f.Shares[i].FailoverBlocked = f.Shares[i].Served != 1 && reconcile.FailoverBlocked(policy, v, observed, s) != ""
-		i++
+		n.sampleShare(f, v, s, now)
+		share := &f.Shares[len(f.Shares)-1]
+		share.Served = servedValue(serving(s))
+		share.FailoverBlocked = share.Served != 1 && reconcile.FailoverBlocked(policy, v, observed, s) != ""
 	}
 }
 

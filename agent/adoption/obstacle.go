@@ -71,7 +71,7 @@ func (t Terms) checkOwner(c *Candidate) Obstacle {
 	case inventory.KindOf(c.Dataset) == place.Inert && c.Stray && t.Kind != place.Inert:
 		return Obstaclef("dataset %s is the copy of a backup that the cluster does not know: `tarn replicate` with --backup and --into %s continues it", c.Name, display.ShellWord(c.Name))
 	case c.Marks.Replica != "" && !c.Marks.Are(t.Replica) && !t.IsOrphan(c):
-		return Obstaclef("dataset %s carries the marks of replica %s, and may be the backup of another share: name another dataset, for a copy with --into. "+
+		return Obstaclef("dataset %s has the tarn:* properties of replica %s, and may be a copy of another share: name another dataset, for a copy with --into. "+
 			"Only if `tarn replica show %[2]s` does not find it, remove its tarn: properties", c.Name, c.Marks.Replica)
 	case c.Below != "" && !t.InTree:
 		return Obstaclef("dataset %s has others below it, %s for one: `tarn replicate -r` takes the whole tree", c.Name, c.Below)

@@ -50,7 +50,7 @@ func Unmark(ctx context.Context, e Engine, d zfs.Dataset) error {
 	})
 	for _, name := range append(marks, naming.MarkReplica) {
 		if err := e.Inherit(ctx, d.Name, name); err != nil {
-			return fmt.Errorf("remove mark: %w", err)
+			return fmt.Errorf("remove property: %w", err)
 		}
 	}
 	return nil

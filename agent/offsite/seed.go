@@ -45,7 +45,7 @@ func (l Local) TakeSeed(ctx context.Context, d zfs.Dataset, root string) error {
 	}
 	for _, name := range []string{zfs.PropMountpoint, naming.MarkTree, naming.MarkPlace, naming.MarkFrom, naming.MarkWas, naming.MarkMoment} {
 		if err := l.Engine.Inherit(ctx, d.Name, name); err != nil && name != zfs.PropMountpoint { // the storage dir has no mountpoints
-			return fmt.Errorf("remove mark: %w", err)
+			return fmt.Errorf("remove property: %w", err)
 		}
 	}
 	if err := l.Engine.Set(ctx, d.Name, map[string]string{naming.MarkReplica: seedID(d)}); err != nil {

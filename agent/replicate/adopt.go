@@ -88,7 +88,7 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 			break
 		}
 		if err := w.cfg.Engine.Inherit(ctx, d.Name, mark); err != nil {
-			return fmt.Errorf("remove mark: %w", err)
+			return fmt.Errorf("remove property: %w", err)
 		}
 	}
 	own := map[string]string{naming.MarkShare: w.cfg.ShareID, naming.MarkReplica: w.cfg.ReplicaID}

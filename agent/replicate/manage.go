@@ -80,7 +80,7 @@ func (s *state) hasReceivedMarks() bool {
 }
 
 func receivedMarks(l layout) adoption.Obstacle {
-	return adoption.Obstaclef("dataset %s was received from another pool, and may be an old backup: tarn does not touch it. "+
+	return adoption.Obstaclef("dataset %s was received from another pool, and may be an old copy: tarn does not touch it. "+
 		"If it has the present data, as after a move to new disks, run on this host as root: tarn setup --reclaim %s", l.dataset(), display.ShellWord(l.pool))
 }
 

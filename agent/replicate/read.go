@@ -133,7 +133,7 @@ func (r renamedAway) Error() string {
 		return "the replica's dataset was put aside with its parent, as " + r.now + ", and waits until the parent has been copied anew"
 	}
 	return fmt.Sprintf("the replica's dataset was renamed to %s: rename it back with `zfs rename %s %s`, "+
-		"or, to go on without it, take tarn's mark off with `zfs inherit %s %s`", r.now, r.now, r.name, naming.MarkReplica, r.now)
+		"or, to go on without it, remove tarn's property with `zfs inherit %s %s`", r.now, r.now, r.name, naming.MarkReplica, r.now)
 }
 
 // findRenamed searches the pool for a dataset with this replica's marks under another name, and sets

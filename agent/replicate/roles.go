@@ -13,7 +13,7 @@ import (
 // Errors with which an assignment is refused.
 var (
 	errRole       = errors.New("assignment without a role that this agent knows")
-	errForeign    = errors.New("a dataset of this name is not marked as this replica's: move it away, tarn does not touch it")
+	errForeign    = errors.New("a dataset of this name lacks this replica's tarn:* properties: move it away, tarn does not touch it")
 	errEpochAhead = errors.New("the dataset is sealed under a later epoch than the assignment's: waiting for a newer assignment")
 	errMissing    = errors.New("the dataset is missing: restore it, or promote another replica and delete this one")
 	errNoBase     = errors.New("the dataset lacks the snapshot from which its epoch starts: somebody has rolled it back, or destroyed that. Promote another replica: this one then follows it, and what it has is put aside")

@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
@@ -24,6 +25,7 @@ type agentService struct {
 	connections connections
 	spread      clockSpread
 	renewals    batches
+	election    electionWait
 }
 
 // Register implements tarnv1connect.AgentServiceHandler. It writes to the log only if the registration
@@ -135,6 +137,7 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	if err := gate.From(ctx).SpeaksFor(req.GetHostId()); err != nil {
 		return nil, err
 	}
+	s.election.wait(ctx)
 	if err := s.checkLeading(); err != nil {
 		return nil, err
 	}
@@ -155,6 +158,9 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	full := s.Soft.Report(req, time.Now())
 	out := &tarnv1.ReportResponse{WantFull: full, TakesUnchanged: true, Inquiries: s.Soft.Inquiries(req.GetHostId())}
 	out.Revocations, out.SentAt = s.revocations.listIfChanged(v, req.GetRevocationsDigest()), timestamppb.Now()
+	if full {
+		out.FullAfter = durationpb.New(s.Soft.Turn(req.GetHostId(), time.Now()))
+	}
 	periodic := req.GetFull() || req.GetRestUnchanged()
 	if periodic {
 		out.PeerClockDiffers = s.peerClockDiffers(v, req.GetHostId())

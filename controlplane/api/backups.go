@@ -75,7 +75,7 @@ func (s *operators) newDownload(sealed bool) (*download, error) {
 	pieces := backup.Chunks(s.backupInfo(v), v, backupPiece)
 	if sealed {
 		if s.Authority.CA == nil {
-			return nil, gate.Refused("", "the leader has no key of the authority, which encrypts the backups for off-site hosts")
+			return nil, gate.Refused("", "the leader has no key of the authority, which encrypts the control-plane backups for off-site hosts")
 		}
 		secret, err := s.Authority.CA.KeyPEM()
 		if err != nil {

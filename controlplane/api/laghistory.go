@@ -72,6 +72,9 @@ func RecordLags(v *raftfsm.View, soft *observe.State, now time.Time) {
 	})
 }
 
+// maxUnheard limits the shares that a new leader samples before their hosts are due to report. It has leases to renew.
+const maxUnheard = 1000
+
 // sharesToSample returns the shares that have a lag, a new report or a late host. It forgets deleted replicas.
 func sharesToSample(v *raftfsm.View, soft *observe.State, now time.Time) map[string]bool {
 	shares, replicas := map[string]bool{}, soft.TakeUnsampled()
@@ -85,7 +88,7 @@ func sharesToSample(v *raftfsm.View, soft *observe.State, now time.Time) map[str
 	}
 	heard := soft.Snapshot(now, nil)
 	for h := range v.Hosts() {
-		if !heard.Current(h.GetId()) {
+		if heard.Late(h.GetId()) || heard.Hosts[h.GetId()] == nil && len(shares) < maxUnheard {
 			for r := range v.ReplicasOnHost(h.GetId()) {
 				shares[r.GetShareId()] = true
 			}

@@ -20,6 +20,7 @@ func (s *agentService) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseReq
 	if err := gate.From(ctx).SpeaksFor(host); err != nil {
 		return nil, err
 	}
+	s.election.wait(ctx)
 	s.renewals.gather(ctx, s.LeaseDuration/batchesPerLease)
 	if err := s.proveLeadership(ctx); err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
@@ -98,8 +99,11 @@ func (s *replicas) checkKey(who gate.Caller, share *tarnv1.Share, target *tarnv1
 // or whose source was rolled back. A forced one is allowed, since the replica may be the best that is
 // left.
 func (s *replicas) checkTarget(target *tarnv1.Replica, force bool) error {
+	contact := s.Soft.Contact(target)
 	switch seen := s.Soft.Observation(target.GetId(), time.Now()); {
 	case force:
+	case contact.Host.AwaitsTurn(time.Now(), contact.TTL):
+		return connect.NewError(connect.CodeUnavailable, errors.New("the leader is new, and has no report on the replica yet; nothing was stopped: try again in a few seconds"))
 	case seen.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED || s.Soft.FreshReport(target, time.Now()).GetDamaged():
 		return gate.Refused("id", "the replica's pool has found data of it that it cannot read; nothing was stopped: promote another replica, or this one by force")
 	case s.State.View().Suspect(target):
@@ -182,7 +186,7 @@ func (s *replicas) CancelPromotion(ctx context.Context, req *tarnv1.CancelPromot
 			running.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && raftfsm.Unsettled(share) {
 			// The promotion may have finished after the backup. Its target would then own the epoch
 			// that a cancellation gives to the former owner.
-			return nil, gate.Refused("share_id", "the state was restored from a backup of the middle of this promotion, and not every replica has said what it has since; `tarn share show` names them")
+			return nil, gate.Refused("share_id", "the control plane was restored from a backup of the middle of this promotion, and not every replica has said what it has since; `tarn share show` names them")
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_CancelPromotion{CancelPromotion: &raftv1.CancelPromotion{
 			ShareId: share.GetId(), OpId: op,

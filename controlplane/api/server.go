@@ -43,6 +43,8 @@ type Cluster interface {
 	Leader() (id, addr string, term uint64)
 	// IsLeader reports whether this node leads and has applied the whole log.
 	IsLeader() bool
+	// HearsLeader reports whether this node leads, or gets the heartbeats of a leader.
+	HearsLeader() bool
 	Servers() ([]consensus.Server, error)
 	Stats() consensus.Stats
 }
@@ -194,7 +196,7 @@ func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
 	mux.Handle(tarnv1connect.NewOperatorServiceHandler(&operators{core: c}, common))
 	mux.Handle(tarnv1connect.NewJoinServiceHandler(&joins{core: c, limit: rate.NewLimiter(5, 10)}, common))
 	agents := connect.WithHandlerOptions(chain, connect.WithReadMaxBytes(maxReport), connect.WithCompressMinBytes(compressFrom))
-	mux.Handle(tarnv1connect.NewAgentServiceHandler(&agentService{core: c}, agents))
+	mux.Handle(tarnv1connect.NewAgentServiceHandler(&agentService{core: c, election: newElectionWait(c.Cluster)}, agents))
 }
 
 func mountReflection(mux *http.ServeMux) {

@@ -162,7 +162,9 @@ func New(cfg Config) (*Client, error) {
 	cfg.defaults()
 	cfg.Addresses = slices.Clone(cfg.Addresses)
 	transport := newTransport(cfg.TLS)
-	transport.DialTLSContext = cfg.DialTLS
+	if cfg.DialTLS != nil {
+		transport.DialTLSContext = cfg.dialWithAckLimit
+	}
 	follow := &follower{cfg: cfg, nodes: newNodes(slices.Clone(cfg.Addresses)), keeps: new(atomic.Bool), reached: new(atomic.Bool)}
 	if cfg.NodesFile != "" {
 		follow.nodes.setMembers(cfg.keptNodes())

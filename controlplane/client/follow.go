@@ -119,7 +119,7 @@ func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
 			// Return the previous error: "deadline exceeded" would hide the cause.
 			return nil, last
 		}
-		if err == nil || !repeatable(err) || ctx.Err() != nil {
+		if err == nil || !repeatable(err) || ctx.Err() != nil || isLongReport(c.req) && (c.notLeader || mayHaveRun(err)) {
 			return res, err
 		}
 		if mayHaveRun(err) && conditional(c.req) && !c.keeps.Load() {
@@ -221,6 +221,12 @@ func hasKey(req connect.AnyRequest) bool {
 
 func renewsLease(req connect.AnyRequest) bool {
 	return req.Spec().Procedure == tarnv1connect.AgentServiceRenewLeaseProcedure
+}
+
+// isLongReport reports whether the request is too costly to be repeated at once. Its host sends a short one next.
+func isLongReport(req connect.AnyRequest) bool {
+	report, _ := req.Any().(*tarnv1.ReportRequest)
+	return report.GetFull() && len(report.GetReplicas()) > 50
 }
 
 // mayHaveRun reports whether a call that failed with a retryable error may still have taken effect.

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -41,6 +42,21 @@ func newTransport(conf *tls.Config) *http.Transport {
 		IdleConnTimeout:     idleTimeout,
 		HTTP2:               &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingTimeout},
 	}
+}
+
+// dialWithAckLimit calls DialTLS, and sets ackTimeout. A caller with longer attempts may have a slow line, and gets none.
+func (c Config) dialWithAckLimit(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := c.DialTLS(ctx, network, address)
+	secure, ok := conn.(*tls.Conn)
+	if err != nil || !ok || c.Attempt > ackTimeout {
+		return conn, err
+	}
+	if socket, ok := secure.NetConn().(syscall.Conn); ok {
+		if raw, err := socket.SyscallConn(); err == nil {
+			_ = limitAckTime(network, address, raw) // pingTimeout remains
+		}
+	}
+	return conn, nil
 }
 
 // targetKey carries the address of the attempt under way from the interceptor to

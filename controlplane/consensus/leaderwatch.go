@@ -45,3 +45,13 @@ func forceHeartbeatCheck(r *raft.Raft) error {
 	}
 	return r.ReloadConfig(usual)
 }
+
+// HearsLeader reports whether this node leads, or gets a leader's heartbeats. raft sends five to ten in a timeout.
+func (n *Node) HearsLeader() bool {
+	r, err := n.running()
+	if err != nil {
+		return false
+	}
+	leader, _ := r.LeaderWithID()
+	return n.IsLeader() || leader != "" && time.Since(r.LastContact()) < n.cfg.Timeouts.Heartbeat/4
+}

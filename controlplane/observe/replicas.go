@@ -1,31 +1,54 @@
 package observe
 
-import "github.com/google/btree"
+import (
+	"hash/maphash"
+	"time"
+
+	"github.com/google/btree"
+)
 
 // replicaTable holds the last report on each replica, in a copy-on-write B-tree that is cloned in
 // constant time.
 type replicaTable struct{ tree *btree.BTreeG[replicaRow] }
 
 type replicaRow struct {
+	// hash orders the rows. Comparing ids would cost a cache miss for each row that a search passes.
+	hash uint64
 	id   string
 	seen *ReplicaSeen
 }
 
+var rowSeed = maphash.MakeSeed()
+
+func newRow(id string, seen *ReplicaSeen) replicaRow {
+	return replicaRow{maphash.String(rowSeed, id), id, seen}
+}
+
 func newReplicaTable() replicaTable {
-	return replicaTable{btree.NewG(16, func(a, b replicaRow) bool { return a.id < b.id })}
+	return replicaTable{btree.NewG(16, func(a, b replicaRow) bool { return a.hash < b.hash || a.hash == b.hash && a.id < b.id })}
 }
 
 // get returns the last report on a replica, or nil. If its host has since said that the replica is unchanged, the
 // report counts as having arrived again then.
 func (t replicaTable) get(id string, hosts map[string]*HostSeen) *ReplicaSeen {
-	row, found := t.tree.Get(replicaRow{id: id})
+	row, found := t.tree.Get(newRow(id, nil))
 	if !found {
 		return nil
 	}
 	if h := hosts[row.seen.HostID]; h != nil && !row.seen.Stale && h.confirmed.After(row.seen.At) {
-		return newSeen(h.HostID, row.seen.Report, row.seen, h.confirmed)
+		return row.seen.repeated(h.confirmed)
 	}
 	return row.seen
+}
+
+// repeated returns the result of newSeen for the same report at a later time.
+func (r ReplicaSeen) repeated(at time.Time) *ReplicaSeen {
+	if r.At = at; r.Report.GetLag() != nil {
+		r.lagAt, r.equalAt = at, at.Add(-r.lag)
+	} else if r.Report.GetWritable() {
+		r.equalAt = at
+	}
+	return &r
 }
 
 // seen returns the last report on a replica, or nil. The caller has the lock.
@@ -35,10 +58,10 @@ func (s *State) seen(id string) *ReplicaSeen { return s.replicas.get(id, s.hosts
 func (s *State) note(id string, seen *ReplicaSeen) {
 	var old replicaRow
 	if seen == nil {
-		old, _ = s.replicas.tree.Delete(replicaRow{id: id})
+		old, _ = s.replicas.tree.Delete(newRow(id, nil))
 		delete(s.news, id)
 	} else {
-		old, _ = s.replicas.tree.ReplaceOrInsert(replicaRow{id, seen})
+		old, _ = s.replicas.tree.ReplaceOrInsert(newRow(id, seen))
 		s.news[id] = struct{}{}
 	}
 	s.unsampled[id] = struct{}{}

@@ -87,10 +87,14 @@ func (s *Snapshot) Heard(hostID string) bool {
 	return h != nil && s.Now.Sub(h.At) <= s.TTL
 }
 
-// Current reports whether a host has reported on all its replicas in time, give or take a second.
-func (s *Snapshot) Current(hostID string) bool {
+// Late reports whether a host has failed to report on all its replicas in time, give or take a second. It has twice the
+// TTL for its first such report to a leader.
+func (s *Snapshot) Late(hostID string) bool {
 	h := s.Hosts[hostID]
-	return h != nil && s.Now.Sub(h.confirmed) <= min(s.ReportInterval+time.Second, s.TTL)
+	if h == nil || !h.Full {
+		return s.Now.Sub(s.Since) > 2*s.TTL
+	}
+	return s.Now.Sub(h.confirmed) > min(s.ReportInterval+time.Second, s.TTL)
 }
 
 // LeaseExpired reports that wait has passed since a lease could last have been granted to the

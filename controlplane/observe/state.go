@@ -48,6 +48,7 @@ type State struct {
 	unsampled map[string]struct{}            // see TakeUnsampled
 	began     map[moment]time.Time
 	pauses    pauses
+	turns     turns
 	stonith   map[string]StonithResult
 	asked     map[string]*asked // by id of the inquiry
 	others    map[string]time.Time
@@ -100,6 +101,8 @@ type HostSeen struct {
 	confirmed time.Time
 	// gap means that a report since the last full one has not arrived here. It may have gone to a deposed leader.
 	gap bool
+	// abridges means that the host has left unchanged replicas out of a report.
+	abridges bool
 }
 
 // ReplicaSeen is the last report on a replica. Treat it as immutable.
@@ -155,7 +158,7 @@ func (s *State) reset(since time.Time) {
 	s.stonith = make(map[string]StonithResult)
 	s.others = make(map[string]time.Time)
 	s.refused = make(map[string]*tarnv1.Host)
-	s.lags = newLagHistory()
+	s.lags, s.turns = newLagHistory(), turns{byHost: map[string]time.Time{}}
 	s.endInquiries()
 }
 
@@ -178,7 +181,7 @@ func (s *State) Since(now time.Time) time.Time {
 }
 
 // Report stores a host's report that arrived at now. wantFull asks the host for a full report at
-// once. A report that is older than the last one is dropped.
+// its Turn. A report that is older than the last one is dropped.
 //
 // The caller has checked that the session is the one that the host registered. The message is
 // kept and must not change afterwards.
@@ -234,6 +237,7 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 	if h.OrphansAt = req.GetOrphansRevision(); old != nil && !req.GetOrphansKnown() {
 		h.OrphansAt = old.OrphansAt
 	}
+	h.abridges = req.GetRestUnchanged() || old != nil && old.abridges
 	if old != nil {
 		h.Full, h.confirmed = h.Full || old.Full, old.confirmed
 		h.gap = !req.GetFull() && (old.gap || h.sequence != old.sequence+1)

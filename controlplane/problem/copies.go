@@ -155,8 +155,15 @@ func (t *tally) checkBestCopy(s *tarnv1.Share, copies []*tarnv1.Replica) {
 // lagOf returns a copy's measured lag. Without one, as after a restart of its agent, it is the time since the
 // copy fell out of sync.
 func (t *tally) lagOf(s *tarnv1.Share, r *tarnv1.Replica) time.Duration {
-	if lag := t.Soft.Of(s, r, t.now).GetLag(); lag != nil || r.GetBehindSince() == nil {
+	if lag := t.observation(s, r).GetLag(); lag != nil || r.GetBehindSince() == nil {
 		return lag.AsDuration()
 	}
 	return t.now.Sub(r.GetBehindSince().AsTime())
+}
+
+func (t *tally) observation(s *tarnv1.Share, r *tarnv1.Replica) *tarnv1.ReplicaObservation {
+	if r != t.observed {
+		t.observed, t.seen = r, t.Soft.Of(s, r, t.now)
+	}
+	return t.seen
 }

@@ -119,6 +119,9 @@ type tally struct {
 	// group is that of the share that is being checked, and told has the groups' problems so far.
 	group string
 	told  map[groupProblem]bool
+	// seen is the observation of the replica observed, which two checks in a row need.
+	observed *tarnv1.Replica
+	seen     *tarnv1.ReplicaObservation
 }
 
 func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {

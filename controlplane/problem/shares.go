@@ -22,7 +22,7 @@ func (t *tally) checkShare(s *tarnv1.Share) {
 	t.checkLosses(s)
 	if unknown := raftfsm.Undecided(s); len(unknown) > 0 {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, about: aboutShare(s), since: unknown[0].GetFoundAt(), command: "tarn replica unknown list"},
-			"%s takes no writes: hosts have %s of it with data that are newer than the restored backup. Run `tarn replica unknown list`, and decide about each.",
+			"%s takes no writes: hosts have %s of it with data that are newer than the restored control-plane backup. Run `tarn replica unknown list`, and decide about each.",
 			t.shareText(s), display.Plural(len(unknown), "replica"))
 	}
 	if p := s.GetFencing().GetPreparing(); s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING || p != nil && !p.GetCancelled() {
@@ -196,7 +196,7 @@ func (t *tally) checkRulesAndSnapshots(s *tarnv1.Share, r *tarnv1.Replica, repor
 }
 
 func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
-	seen := t.Soft.Of(s, r, t.now)
+	seen := t.observation(s, r)
 	if seen.GetLag() == nil || r.GetStatus() == tarnv1.Status_STATUS_DELETING {
 		return
 	}

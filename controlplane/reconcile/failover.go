@@ -102,6 +102,9 @@ func (r *round) provable(s *shareFacts, hostID string) bool {
 // bestTarget chooses the replica with the least lag at the last contact with the owner, provided that
 // lag is at most maxAge.
 func (r *round) bestTarget(s *shareFacts, maxAge time.Duration) failoverChoice {
+	if r.awaitsReports(s) {
+		return failoverChoice{}
+	}
 	found := failoverChoice{reason: "no other replica can take over"}
 	least := time.Duration(-1)
 	rank := func(rep *tarnv1.Replica, age time.Duration) time.Duration { // one that is recent enough comes first

@@ -121,7 +121,7 @@ func (r *round) nextSlotStep(s *shareFacts) (raftv1.MirrorStep, string) {
 // nothing heals then; the leaving bricks are kept aside in that case.
 func (r *round) nextLeavingStep(s *shareFacts, seen reports) raftv1.MirrorStep {
 	leaving := raftfsm.InSlots(s.Share, raftfsm.SlotLeaving)
-	if len(leaving) == 0 {
+	if len(leaving) == 0 || r.awaitsReports(s) {
 		return noStep
 	}
 	stays := raftfsm.InSlots(s.Share, raftfsm.SlotComplete)[0]

@@ -145,7 +145,7 @@ func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 		return text
 	}
 	if f.GetNewerEpoch() != 0 && f.GetNewerReplicaId() != s.owner() {
-		return fmt.Sprintf("an operator: the state was restored from a backup of epoch %d, and replica %s has data of epoch %d; promote that one with --force",
+		return fmt.Sprintf("an operator: the control plane was restored from a backup of epoch %d, and replica %s has data of epoch %d; promote that one with --force",
 			f.GetEpoch(), r.describeReplica(s, f.GetNewerReplicaId(), detail), f.GetNewerEpoch())
 	}
 	var names []string

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tarn/controlplane/observe"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
@@ -52,7 +53,7 @@ func (l *Loop) addLateShares(r *round) bool {
 		return false
 	}
 	for h := range r.view.Hosts() {
-		if r.obs.Current(h.GetId()) && len(r.obs.Hosts[h.GetId()].LostPools) == 0 {
+		if seen := r.obs.Hosts[h.GetId()]; !r.obs.Late(h.GetId()) && (seen == nil || len(seen.LostPools) == 0) {
 			continue
 		}
 		for rep := range r.view.ReplicasOnHost(h.GetId()) {
@@ -67,4 +68,9 @@ func (l *Loop) addLateShares(r *round) bool {
 func (s *shareFacts) awaitsTime() bool {
 	idle := func(seen *observe.ReplicaSeen) bool { return seen != nil && !seen.Idle.IsZero() }
 	return raftfsm.Unsettled(s.Share) || raftfsm.Mirrored(s.Share) && (s.GetMirror().GetOwnerLeaving() || slices.ContainsFunc(s.seen, idle))
+}
+
+// awaitsReports reports whether the host of one of a share's replicas waits for its turn to report on it.
+func (r *round) awaitsReports(s *shareFacts) bool {
+	return slices.ContainsFunc(s.replicas, func(rep *tarnv1.Replica) bool { return r.obs.Hosts[rep.GetHostId()].AwaitsTurn(r.obs.Now, r.obs.TTL) })
 }

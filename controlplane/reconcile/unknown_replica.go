@@ -93,10 +93,10 @@ func (r *round) describeUndecided(s *shareFacts, detail bool) string {
 		where = " on host " + host.GetName()
 	}
 	if raftfsm.Mirrored(s.Share) {
-		return fmt.Sprintf("an operator: the state was restored from a backup of epoch %d, and replica %s%s, which it does not know, has data of epoch %d; a writable share cannot adopt it: "+
+		return fmt.Sprintf("an operator: the control plane was restored from a backup of epoch %d, and replica %s%s, which it does not know, has data of epoch %d; a writable share cannot adopt it: "+
 			"`tarn replica unknown dismiss %[2]s` goes on without it, and its files stay in the directory brick of its dataset", s.fencing.GetEpoch(), u.GetReplicaId(), where, u.GetEpoch())
 	}
-	return fmt.Sprintf("an operator: the state was restored from a backup of epoch %d, and replica %s%s, which it does not know, has data of epoch %d; `tarn replica unknown adopt %s` makes it one again, and `tarn replica unknown dismiss %s` goes on without it",
+	return fmt.Sprintf("an operator: the control plane was restored from a backup of epoch %d, and replica %s%s, which it does not know, has data of epoch %d; `tarn replica unknown adopt %s` makes it one again, and `tarn replica unknown dismiss %s` goes on without it",
 		s.fencing.GetEpoch(), u.GetReplicaId(), where, u.GetEpoch(), u.GetReplicaId(), u.GetReplicaId())
 }
 

@@ -34,7 +34,8 @@ type fleet struct {
 	begun *timestamppb.Timestamp
 	// writing is true while one share in twenty is written.
 	writing atomic.Bool
-	// filling is true while the shares are created. The hosts then follow in batches, to save time.
+	// filling is true while the shares are created. To save time, the hosts then follow in batches, and
+	// renew their leases only for new shares.
 	filling atomic.Bool
 
 	mu     sync.Mutex

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -151,8 +152,9 @@ func (h *host) follow(resp *tarnv1.AssignmentsResponse) {
 func (h *host) renew(ctx context.Context) {
 	req := &tarnv1.RenewLeaseRequest{HostId: h.id, SessionId: h.session}
 	for sent := time.Now().Add(-rand.N(renewEvery())); pause(ctx, time.Until(sent.Add(renewEvery())), h.wants); {
-		if h.fleet.filling.Load() { // it has not polled, and its assignments have changed
-			h.last.Forget()
+		if h.fleet.filling.Load() && !h.lacksLease() {
+			sent = time.Now()
+			continue
 		}
 		req.Nonce++
 		req.Shares, sent = h.wanted(), time.Now()
@@ -167,6 +169,13 @@ func (h *host) renew(ctx context.Context) {
 			h.take(resp, sent)
 		}
 	}
+}
+
+func (h *host) lacksLease() bool {
+	wanted := len(h.wanted())
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return wanted > len(h.granted)
 }
 
 func (h *host) wanted() (shares []*tarnv1.LeaseShare) {
@@ -202,28 +211,32 @@ func (h *host) take(resp *tarnv1.RenewLeaseResponse, sent time.Time) {
 
 func (h *host) report(ctx context.Context) {
 	var sequence uint64
-	var confirms int // how many more periodic reports may leave out the unchanged replicas
+	whole := time.Now() // when all replicas have to be named
 	for due := time.Now().Add(rand.N(reportEvery())); pause(ctx, time.Until(due), h.news); {
 		if time.Now().Before(due) {
 			pause(ctx, coalesce, nil)
 		}
 		sequence++
-		periodic := !time.Now().Before(due)
-		req := h.compose(sequence, periodic && confirms == 0, periodic && confirms > 0)
+		periodic, full := !time.Now().Before(due), !time.Now().Before(whole)
+		if full {
+			whole = time.Now().Add(fullEvery*reportEvery() + rand.N(fullEvery*reportEvery()))
+		}
 		limited, cancel := context.WithTimeout(ctx, 2*reportEvery())
-		resp, err := h.api.Agent.Report(limited, req)
+		resp, err := h.api.Agent.Report(limited, h.compose(sequence, full, periodic && !full))
 		switch cancel(); {
 		case err != nil:
-			due, confirms = time.Now().Add(time.Second/2+rand.N(time.Second)), 0
-		case resp.GetWantFull():
-			due, confirms = time.Now(), 0
-		case req.GetFull() && resp.GetTakesUnchanged():
-			due, confirms = time.Now().Add(reportEvery()), fullEvery
-		case periodic:
-			due, confirms = time.Now().Add(reportEvery()), max(0, confirms-1)
+			due = time.Now().Add(time.Second/2 + rand.N(time.Second))
+		case periodic || full:
+			due = time.Now().Add(reportEvery())
 		}
+		if resp.GetWantFull() {
+			whole = first(whole, time.Now().Add(resp.GetFullAfter().AsDuration()))
+		}
+		due = first(due, whole)
 	}
 }
+
+func first(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }
 
 func (h *host) compose(sequence uint64, full, confirms bool) *tarnv1.ReportRequest {
 	h.mu.Lock()

@@ -36,7 +36,7 @@ var (
 func BenchmarkFleet(b *testing.B) {
 	f := newFleet(b)
 	f.step("hosts", func() { f.addHosts(*hosts) })
-	f.step("fill", func() { f.addShares(*replicas / 2) })
+	f.addShares(*replicas / 2)
 	pause(b.Context(), 20*time.Second, nil) // until all hosts have polled
 	f.step("rest", func() { f.load("") })
 	f.step("ask", f.ask)

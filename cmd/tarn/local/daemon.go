@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -75,6 +76,11 @@ func (r *restartingNode) open() error {
 
 // Run implements daemon.
 func (r *restartingNode) Run(ctx context.Context) error {
+	var tuning sync.WaitGroup
+	defer tuning.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	tuning.Go(func() { boundHeap(ctx) })
 	for {
 		if err := r.node.Load().Run(ctx); !errors.Is(err, controlplane.ErrRestart) {
 			return err

@@ -102,6 +102,9 @@ func (m members) Leader() (string, string, uint64) {
 	return m.id, LeaderAddr, 1
 }
 func (m members) IsLeader() bool { return !m.deposed.Load() }
+
+// HearsLeader implements api.Cluster.
+func (members) HearsLeader() bool { return true }
 func (m members) Servers() ([]consensus.Server, error) {
 	return []consensus.Server{{ID: m.id, Addr: LeaderAddr, Voter: true}}, nil
 }

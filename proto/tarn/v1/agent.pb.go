@@ -2094,7 +2094,7 @@ func (x *ReportRequest) GetOverdueBackup() *OverdueBackup {
 
 type ReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The leader wants a full report at once, for example because it is newly elected.
+	// The leader wants a full report, for example because it is newly elected.
 	WantFull bool `protobuf:"varint,1,opt,name=want_full,json=wantFull,proto3" json:"want_full,omitempty"`
 	// Questions that the agent answers in a new report, to be sent at once. Every response repeats all
 	// open questions until their answers have arrived.
@@ -2114,8 +2114,10 @@ type ReportResponse struct {
 	PeerClockDiffers *bool `protobuf:"varint,351,opt,name=peer_clock_differs,json=peerClockDiffers,proto3,oneof" json:"peer_clock_differs,omitempty"`
 	// The leader understands ReportRequest.rest_unchanged.
 	TakesUnchanged bool `protobuf:"varint,370,opt,name=takes_unchanged,json=takesUnchanged,proto3" json:"takes_unchanged,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// With want_full: the host's turn for that report comes after this time. Until then it may use rest_unchanged.
+	FullAfter     *durationpb.Duration `protobuf:"bytes,371,opt,name=full_after,json=fullAfter,proto3" json:"full_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
@@ -2202,6 +2204,13 @@ func (x *ReportResponse) GetTakesUnchanged() bool {
 		return x.TakesUnchanged
 	}
 	return false
+}
+
+func (x *ReportResponse) GetFullAfter() *durationpb.Duration {
+	if x != nil {
+		return x.FullAfter
+	}
+	return nil
 }
 
 // Inquiry is a question from the leader to one host. Answering changes nothing on the host, and
@@ -5339,7 +5348,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vheld_orders\x18\xd4\x02 \x03(\v2\x12.tarn.v1.HeldOrderR\n" +
 	"heldOrders\x12&\n" +
 	"\x0erest_unchanged\x18\xf2\x02 \x01(\bR\rrestUnchanged\x12>\n" +
-	"\x0eoverdue_backup\x18\xc2\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\"\xa8\x03\n" +
+	"\x0eoverdue_backup\x18\xc2\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\"\xe3\x03\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
@@ -5348,7 +5357,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\x124\n" +
 	"\asent_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x122\n" +
 	"\x12peer_clock_differs\x18\xdf\x02 \x01(\bH\x00R\x10peerClockDiffers\x88\x01\x01\x12(\n" +
-	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchangedB\x15\n" +
+	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchanged\x129\n" +
+	"\n" +
+	"full_after\x18\xf3\x02 \x01(\v2\x19.google.protobuf.DurationR\tfullAfterB\x15\n" +
 	"\x13_peer_clock_differs\"\xa1\x03\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
@@ -5797,89 +5808,90 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	7,   // 51: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
 	44,  // 52: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
 	59,  // 53: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	23,  // 54: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	26,  // 55: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	27,  // 56: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	28,  // 57: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	24,  // 58: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	46,  // 59: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	70,  // 60: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	71,  // 61: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	72,  // 62: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	73,  // 63: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	74,  // 64: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	25,  // 65: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	47,  // 66: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	75,  // 67: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	55,  // 68: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	59,  // 69: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	59,  // 70: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	76,  // 71: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	57,  // 72: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	55,  // 73: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	55,  // 74: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	31,  // 75: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	77,  // 76: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	52,  // 77: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	59,  // 78: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 79: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	78,  // 80: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	37,  // 81: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	79,  // 82: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	38,  // 83: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	80,  // 84: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	39,  // 85: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	39,  // 86: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	64,  // 87: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	81,  // 88: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	36,  // 89: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	82,  // 90: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	35,  // 91: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	33,  // 92: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	45,  // 93: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	83,  // 94: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	34,  // 95: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	50,  // 96: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	59,  // 97: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	59,  // 98: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	59,  // 99: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	59,  // 100: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	59,  // 101: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	41,  // 102: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	41,  // 103: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	41,  // 104: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	50,  // 105: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	50,  // 106: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	50,  // 107: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	59,  // 108: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	48,  // 109: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	60,  // 110: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	59,  // 111: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	84,  // 112: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	59,  // 113: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	59,  // 114: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	84,  // 115: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	85,  // 116: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	59,  // 117: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	59,  // 118: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	61,  // 119: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	86,  // 120: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	59,  // 121: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	5,   // 122: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 123: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	19,  // 124: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	40,  // 125: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 126: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 127: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 128: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	20,  // 129: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	42,  // 130: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 131: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	127, // [127:132] is the sub-list for method output_type
-	122, // [122:127] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	50,  // 54: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	23,  // 55: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	26,  // 56: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	27,  // 57: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	28,  // 58: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	24,  // 59: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	46,  // 60: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	70,  // 61: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	71,  // 62: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	72,  // 63: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	73,  // 64: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	74,  // 65: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	25,  // 66: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	47,  // 67: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	75,  // 68: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	55,  // 69: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	59,  // 70: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	59,  // 71: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	76,  // 72: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	57,  // 73: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	55,  // 74: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	55,  // 75: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	31,  // 76: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	77,  // 77: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	52,  // 78: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	59,  // 79: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 80: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	78,  // 81: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	37,  // 82: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	79,  // 83: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	38,  // 84: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	80,  // 85: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	39,  // 86: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	39,  // 87: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	64,  // 88: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	81,  // 89: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	36,  // 90: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	82,  // 91: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	35,  // 92: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	33,  // 93: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	45,  // 94: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	83,  // 95: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	34,  // 96: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	50,  // 97: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	59,  // 98: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	59,  // 99: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	59,  // 100: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	59,  // 101: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	59,  // 102: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	41,  // 103: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	41,  // 104: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	41,  // 105: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	50,  // 106: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	50,  // 107: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	50,  // 108: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	59,  // 109: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	48,  // 110: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	60,  // 111: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	59,  // 112: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	84,  // 113: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	59,  // 114: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	59,  // 115: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	84,  // 116: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	85,  // 117: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	59,  // 118: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	59,  // 119: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	61,  // 120: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	86,  // 121: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	59,  // 122: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	5,   // 123: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 124: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	19,  // 125: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	40,  // 126: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 127: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 128: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 129: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	20,  // 130: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	42,  // 131: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 132: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	128, // [128:133] is the sub-list for method output_type
+	123, // [123:128] is the sub-list for method input_type
+	123, // [123:123] is the sub-list for extension type_name
+	123, // [123:123] is the sub-list for extension extendee
+	0,   // [0:123] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
