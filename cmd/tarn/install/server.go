@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,8 @@ type Server struct {
 	Name, Zone, Address string
 	// Pools is empty on a witness.
 	Pools []string
+	// Domain is the replication domain of the pools. Default: main.
+	Domain string
 	// NFS is the value of export.server.
 	NFS string
 	// Join has the addresses of the cluster's control-plane nodes. It is empty if the machine starts a
@@ -74,7 +77,7 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	}
 	text := fmt.Sprintf("name = %q\ndata_dir = %q\n%sjoin = %s\navailability_zone = %q\nstorage = \"zfs\"\n%s", s.Name, AgentDir, advertise, List(s.Nodes()), s.Zone, offsite)
 	for _, pool := range s.Pools {
-		table, err := PoolTable(ctx, pool, "main")
+		table, err := PoolTable(ctx, pool, cmp.Or(s.Domain, "main"))
 		if err != nil {
 			return "", err
 		}

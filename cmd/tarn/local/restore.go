@@ -25,7 +25,7 @@ import (
 // RestoreCmd is `tarn restore`.
 type RestoreCmd struct {
 	command.YesFlag
-	File string `arg:"" help:"Backup file, such as the newest in /var/lib/tarn/backups." type:"path"`
+	File string `arg:"" help:"Control-plane backup, such as the newest in /var/lib/tarn/backups." type:"path"`
 	CA   string `name:"ca" help:"Directory with ca.pem and ca.key. Defaults to this node's PKI directory." type:"path" placeholder:"DIR"`
 }
 
@@ -54,12 +54,12 @@ func (c *RestoreCmd) Run(ctx context.Context, a *App) error {
 			return err
 		}
 	}
-	i, err := a.invite(ctx, "", false)
+	i, err := a.invite(ctx, invitee{})
 	if err != nil {
 		return err
 	}
 	a.PrintResult(i.Text(), "Shares are served again when every other server and witness of the cluster has run:\n  tarn setup --rejoin %s\n"+
-		"`tarn host orphans list` then has the shares that are newer than the backup; `tarn share manage DATASET --from HOST` takes one in.", i.Text())
+		"`tarn host orphans list` then has the shares that are newer than the control-plane backup; `tarn share manage DATASET --from HOST` takes one in.", i.Text())
 	return a.suggestRecovery(ctx)
 }
 
@@ -67,14 +67,14 @@ func (c *RestoreCmd) Run(ctx context.Context, a *App) error {
 func (c *RestoreCmd) checkIsBackup() error {
 	f, err := os.Open(c.File)
 	if errors.Is(err, fs.ErrNotExist) {
-		return command.Fail(command.ExitNotFound, "%s does not exist; this command restores the control plane from a backup", command.FileWord(c.File))
+		return command.Fail(command.ExitNotFound, "%s does not exist; this command restores a control-plane backup", command.FileWord(c.File))
 	}
 	if err != nil {
 		return nil // the restore reports it
 	}
 	defer f.Close() //nolint:errcheck // opened read-only
 	if !backup.IsBackup(f) {
-		return command.Fail(command.ExitRefused, "%s is no backup of the control plane", command.FileWord(c.File))
+		return command.Fail(command.ExitRefused, "%s is no control-plane backup", command.FileWord(c.File))
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (a *App) suggestRecovery(ctx context.Context) error {
 		if !h.GetOffsite() {
 			continue
 		}
-		if i, err := a.invite(ctx, h.GetName(), true); err == nil { // a revoked host gets none
+		if i, err := a.invite(ctx, invitee{returning: h.GetName(), offsite: true}); err == nil { // a revoked host gets none
 			fmt.Fprintf(a.Stderr, "\nOn the off-site host %s, only after a second restore, or if this server's address is new:\n  tarn setup --rejoin %s\nHere, to bring lost shares back from it:\n  tarn offsite recover %[1]s\n", h.GetName(), i.Text())
 		}
 	}
@@ -139,7 +139,7 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 		return stateFailure(c.File, err)
 	}
 	if c.CA == "" && !slices.ContainsFunc(summary.Servers, func(s backup.Server) bool { return s.ID == certificateID(cfg.PKIDir) }) {
-		return command.Usage("the backup does not know this node, so it may be of another authority").Next("give --ca with the %s of that cluster, or a copy of it", install.NodePKI)
+		return command.Usage("the control-plane backup does not know this node, so it may be of another authority").Next("give --ca with the %s of that cluster, or a copy of it", install.NodePKI)
 	}
 	if err := a.printLastChanges(f, summary); err != nil {
 		return stateFailure(c.File, err)
@@ -167,7 +167,7 @@ func (a *App) printLastChanges(f *os.File, summary backup.Summary) error {
 	const listed = 12
 	changes, err := backup.LastChanges(f, summary, listed)
 	if len(changes) > 0 {
-		fmt.Fprintln(a.Stderr, "The last changes of users, access rules and policies in this backup. If one is an intruder's, take an earlier backup:")
+		fmt.Fprintln(a.Stderr, "The last changes of users, access rules and policies in this control-plane backup. If one is an intruder's, take an earlier file:")
 	}
 	for _, r := range changes {
 		details := strings.Join(tellingFields.FindAllString(r.GetDetails(), 6), " ")

@@ -20,10 +20,12 @@ import (
 type SetupCmd struct {
 	command.YesFlag
 	Pool          []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable. On a server that is already set up, adds the pool." placeholder:"POOL"`
-	Witness       bool     `xor:"storage" help:"With --join: run only a control-plane node, without storage."`
+	Witness       bool     `xor:"storage" help:"With --join or --new-cluster: run only a control-plane node, without storage."`
 	Join          string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
+	NewCluster    bool     `xor:"mode" help:"Found a cluster. With --pool, that is the default."`
 	Rejoin        string   `xor:"mode" help:"Rejoin the cluster with this token, after a long outage, a reinstallation, or a restore on another machine." placeholder:"TOKEN"`
 	Invite        bool     `xor:"mode" help:"Print the setup command for the next machine."`
+	StorageOnly   bool     `help:"With --invite: for a storage host that gets no control-plane node, and so not the key of the certificate authority."`
 	Offsite       bool     `help:"With --invite: for a host that only keeps copies, may be away or behind NAT, and gets no rights. With --join: refuse any other token."`
 	Leave         bool     `xor:"mode" help:"Stop tarn on this machine and give every dataset its original name back. Copies become read-only. Needs no cluster."`
 	Reclaim       string   `xor:"mode" help:"Go on with the replicas on this pool, after zfs send -R has moved it to new disks or it has got another name." placeholder:"POOL"`
@@ -33,6 +35,7 @@ type SetupCmd struct {
 	Name          string   `help:"Name of this server. Defaults to its host name."`
 	Address       string   `help:"Address at which other machines reach this server. Detected by default. On a server that is already set up, changes the address."`
 	Zone          string   `help:"Availability zone of this server. Defaults to its name."`
+	Domain        string   `help:"Replication domain of the new pools; all replicas of a share are in one. Defaults to that of the first pool of this server, or to main."`
 	NFS           string   `name:"nfs" help:"NFS server: kernel, ganesha or none. Defaults to the installed one." enum:"kernel,ganesha,none," default:""`
 	Cluster       string   `help:"Name of a new cluster." default:"tarn"`
 	Interface     string   `xor:"mode" help:"On a server that is already set up: allow service addresses on this network interface." placeholder:"NAME"`
@@ -50,16 +53,10 @@ type step struct {
 
 // Run selects the mode from the flags and from the machine's state, and carries it out.
 func (c *SetupCmd) Run(ctx context.Context, a *App) error {
-	if c.Writable && (c.Invite || c.Leave || c.Witness || c.Rejoin != "" || c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks) {
-		return command.Usage("--writable goes with --pool and --join, or alone").Next("run `tarn setup --writable` on each storage host, as a separate command")
+	if err := c.checkFlags(); err != nil {
+		return err
 	}
-	if c.Offsite && !c.Invite && c.Join == "" {
-		return command.Usage("--offsite goes with --invite or --join").Next("`tarn setup --invite --offsite` at home prints the command for this machine")
-	}
-	if c.Invite || c.Returning != "" || c.Lost != "" {
-		if c.DryRun || !c.Invite {
-			return command.Usage("--invite has no dry run, and --returning and --lost need it")
-		}
+	if c.Invite {
 		return c.invite(ctx, a)
 	}
 	invitation, err := c.invitation(a)
@@ -94,6 +91,23 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 	}
 	fmt.Fprintf(a.Stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
 	return (&DoctorCmd{}).Run(ctx, a)
+}
+
+// checkFlags refuses flags that do not go together.
+func (c *SetupCmd) checkFlags() error {
+	switch {
+	case c.Writable && (c.Invite || c.Leave || c.Witness || c.Rejoin != "" || c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks):
+		return command.Usage("--writable goes with --pool and --join, or alone").Next("run `tarn setup --writable` on each storage host, as a separate command")
+	case c.Offsite && !c.Invite && c.Join == "":
+		return command.Usage("--offsite goes with --invite or --join").Next("`tarn setup --invite --offsite` at home prints the command for this machine")
+	case c.Invite && c.DryRun, !c.Invite && c.Returning+c.Lost != "":
+		return command.Usage("--invite has no dry run, and --returning and --lost need it")
+	case c.StorageOnly && !c.Invite:
+		return command.Usage("--storage-only goes with --invite").Next("`tarn setup --invite --storage-only` on a control-plane node prints the command for this machine")
+	case c.Domain != "" && (len(c.Pool) == 0 || !serverName.MatchString(c.Domain)):
+		return command.Usage("--domain goes with --pool, and may have up to 63 letters, digits, '.', '_' and '-'")
+	}
+	return nil
 }
 
 // invitation parses the token of --join or --rejoin. It returns the zero value if this machine founds
@@ -132,7 +146,7 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	host, _, _ = strings.Cut(host, ".")
 	s := install.Server{
 		Name: cmp.Or(i.Returning, c.Name, host), Pools: slices.Compact(slices.Sorted(slices.Values(c.Pool))), Join: i.Addresses, Node: i.Host == "" || i.Node != "",
-		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()), Writable: c.Writable,
+		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()), Writable: c.Writable, Domain: c.Domain,
 	}
 	if s.Offsite = i.Offsite; s.Offsite {
 		s.NFS = "none"
@@ -140,7 +154,7 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	switch s.Zone = cmp.Or(c.Zone, s.Name); {
 	case len(c.Pool) == 0 && !c.Witness:
 		return s, command.Usage("which pool?").Next("give --pool with a name of `zpool list`, or --witness on a machine without storage")
-	case c.Witness && i.Node == "":
+	case c.Witness && i.Node == "" && !c.NewCluster:
 		return s, command.Usage("a witness joins a cluster that has fewer than four control-plane nodes").Next("`tarn setup --invite` there prints the command")
 	case !serverName.MatchString(s.Name) || !serverName.MatchString(s.Zone):
 		return s, command.Usage("name %q and zone %q may have up to 63 letters, digits, '.', '_' and '-'", s.Name, s.Zone).Next("give --name")
@@ -174,7 +188,7 @@ func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) er
 		return nil
 	}
 	if len(i.Addresses) <= 1 {
-		if err := a.printInvitation(ctx, "", false); err != nil {
+		if err := a.printInvitation(ctx, invitee{}); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -174,10 +175,13 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 		return nil, errWitness()
 	}
 	for _, pool := range slices.Compact(slices.Sorted(slices.Values(c.Pool))) {
-		if slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == pool }) {
+		if i := slices.IndexFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == pool }); i >= 0 {
+			if domain := d.agent.Pools[i].ReplicationDomain; c.Domain != "" && c.Domain != domain {
+				return nil, command.Fail(command.ExitRefused, "pool %s is in domain %s already", pool, domain).Next("edit replication_domain in %s, and restart %s", install.AgentFile, install.AgentUnit)
+			}
 			continue
 		}
-		table, err := install.PoolTable(ctx, pool, d.agent.Pools[0].ReplicationDomain)
+		table, err := install.PoolTable(ctx, pool, cmp.Or(c.Domain, d.agent.Pools[0].ReplicationDomain))
 		if err != nil || strings.Contains(pool, "/") {
 			return nil, command.Fail(command.ExitNotFound, "there is no pool %s on this machine", pool).Next("`zpool list` has their names, and `zpool import` those of the disks that are not imported")
 		}

@@ -32,12 +32,19 @@ func (c *SetupCmd) invite(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	return a.printInvitation(ctx, c.Returning, c.Offsite)
+	return a.printInvitation(ctx, invitee{returning: c.Returning, offsite: c.Offsite, storageOnly: c.StorageOnly})
+}
+
+// invitee is the machine that a token is for. The zero value is a new server.
+type invitee struct {
+	// returning is the name of a host that the cluster knows.
+	returning            string
+	offsite, storageOnly bool
 }
 
 // invite creates the join tokens for another machine. It includes a token for a control-plane node
 // unless four nodes are running: a fourth is allowed so that it can replace one of three.
-func (a *App) invite(ctx context.Context, returning string, offsite bool) (i install.Invitation, err error) {
+func (a *App) invite(ctx context.Context, to invitee) (i install.Invitation, err error) {
 	api, err := a.API.Client()
 	if err != nil {
 		return i, err
@@ -46,18 +53,18 @@ func (a *App) invite(ctx context.Context, returning string, offsite bool) (i ins
 	if err != nil {
 		return i, err
 	}
-	i = install.Invitation{Addresses: addressesOf(s.GetRaftServers()), Offsite: offsite}
-	if returning != "" {
-		h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: returning}) // the token's refusal names an unknown host
-		i.Returning, i.Offsite = h.GetName(), offsite || h.GetOffsite()
+	i = install.Invitation{Addresses: addressesOf(s.GetRaftServers()), Offsite: to.offsite}
+	if to.returning != "" {
+		h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: to.returning}) // the token's refusal names an unknown host
+		i.Returning, i.Offsite = h.GetName(), to.offsite || h.GetOffsite()
 	}
 	role := identity.RoleAgent
 	if i.Offsite {
 		role = identity.RoleOffsite
 	}
-	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: string(role), NodeId: returning})
+	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: string(role), NodeId: to.returning})
 	i.Host = host.GetToken()
-	if running := slices.DeleteFunc(s.GetRaftServers(), isSilent); err != nil || len(running) >= 4 || i.Offsite {
+	if running := slices.DeleteFunc(s.GetRaftServers(), isSilent); err != nil || len(running) >= 4 || i.Offsite || to.storageOnly {
 		return i, err
 	}
 	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})
@@ -69,8 +76,8 @@ func isSilent(s *tarnv1.RaftServer) bool {
 	return !s.GetLeader() && (s.GetLastContact() == nil || s.GetLastContact().AsDuration() > 10*time.Second)
 }
 
-func (a *App) printInvitation(ctx context.Context, returning string, offsite bool) error {
-	i, err := a.invite(ctx, returning, offsite)
+func (a *App) printInvitation(ctx context.Context, to invitee) error {
+	i, err := a.invite(ctx, to)
 	if err != nil {
 		return err
 	}
@@ -83,9 +90,9 @@ func (a *App) printInvitation(ctx context.Context, returning string, offsite boo
 	}
 	const secret = "within an hour; keep the token secret"
 	switch {
-	case returning != "":
+	case to.returning != "":
 		a.PrintResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
-	case offsite:
+	case to.offsite:
 		a.PrintResult(i.Text(), "\nOn the off-site host, which has to reach %s and port 7410 of each server, %s:\n  tarn setup --join %s --pool POOL", strings.Join(i.Addresses, ", "), secret, i.Text())
 	case i.Node != "" && len(i.Addresses) == 2:
 		a.PrintResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())

@@ -125,7 +125,7 @@ func (n *installation) createAuthority() error {
 	if err == nil {
 		err = install.IssueNode(ca, controlplane.Config{DataDir: install.NodeDir, Advertise: n.server.NodeAddress()}.Defaults())
 	}
-	if err != nil || hasIdentity(install.AgentPKI) {
+	if err != nil || len(n.server.Pools) == 0 || hasIdentity(install.AgentPKI) {
 		return err
 	}
 	return install.Issue(ca, install.AgentPKI, identity.Subject{Role: identity.RoleAgent, ID: uuid.NewString()}, n.server.Address)
