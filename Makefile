@@ -16,6 +16,7 @@ PROTOC_GEN_CONNECT  := v1.21.1
 STATICCHECK_VERSION := v0.8.2
 GOTESTSUM_VERSION   := v1.13.0
 GOVULNCHECK_VERSION := v1.9.0
+ACTIONLINT_VERSION  := v1.7.12
 TOOLS := $(CURDIR)/.tools/bin
 TARN  := bin/tarn
 
@@ -158,6 +159,10 @@ vulncheck: $(TOOLS)/govulncheck-$(GOVULNCHECK_VERSION) ## Known vulnerabilities 
 $(TOOLS)/govulncheck-$(GOVULNCHECK_VERSION):
 	GOBIN=$(TOOLS) go install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
 	@touch $@
+
+.PHONY: actionlint
+actionlint: ## Check the GitHub workflow.
+	go run github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
 
 .PHONY: arch
 arch: ## Import arrows and forbidden calls.

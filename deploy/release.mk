@@ -6,7 +6,7 @@ APIDIFF_VERSION := v0.0.0-20261014143641-f0251eb4aa3e
 
 # VERSION is the version of the packages, and the one that tarn --version prints. rpm allows no
 # hyphen in it. DEB_VERSION is its former name.
-DEB_VERSION ?= 0.0~$(shell git log -1 --date=format:%Y%m%d%H%M%S --format=%cd.%h 2>/dev/null || echo dev)
+DEB_VERSION ?= $(shell deploy/package/version)
 VERSION     ?= $(DEB_VERSION)
 # make deb and make dist put their packages into DIST.
 DIST        ?= bin
@@ -30,9 +30,11 @@ install: ## Install program, units, man pages, completions and manual: PREFIX=/u
 	@[ -n '$(DESTDIR)' ] || echo 'Before tarn setup, run as root: systemd-sysusers $(PREFIX)/lib/sysusers.d/tarn.conf &&' \
 	  'systemd-tmpfiles --create $(PREFIX)/lib/tmpfiles.d/tarn.conf && systemctl daemon-reload'
 
-.PHONY: deb
-deb: $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build the Debian package into DIST.
-	$(PACK) "$$(go env GOARCH)" deb
+.PHONY: deb rpm
+deb: ## Build the Debian package into DIST.
+rpm: ## Build the rpm package into DIST.
+deb rpm: $(TOOLS)/nfpm-$(NFPM_VERSION)
+	$(PACK) "$$(go env GOARCH)" $@
 
 .PHONY: dist
 dist: $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build deb, rpm and tar for amd64 and arm64 into DIST, with SHA256SUMS.

@@ -84,8 +84,17 @@ type server struct {
 	storage       bool
 }
 
-// add boots a machine and installs the package. With storage it has the pool tank.
+// add boots a machine and installs the package.
 func (s *site) add(name string, number int, storage bool) *server {
+	s.t.Helper()
+	v := s.boot(name, number, storage)
+	v.copyIn([]string{s.deb})
+	v.types("dpkg -i tarn_*.deb")
+	return v
+}
+
+// boot starts a machine without tarn. With storage it has the pool tank.
+func (s *site) boot(name string, number int, storage bool) *server {
 	s.t.Helper()
 	v := &server{machine: newMachine(s.t.T, underSystemd), site: s, name: name, address: fmt.Sprint("192.0.2.", number), storage: storage}
 	v.begin()
@@ -93,8 +102,6 @@ func (s *site) add(name string, number int, storage bool) *server {
 		v.sh("truncate -s 8G /var/tank; zpool create tank /var/tank")
 	}
 	v.sh("rm -f /var/lib/man-db/auto-update") // indexing all manual pages takes longer than the installation
-	v.copyIn([]string{s.deb})
-	v.types("dpkg -i tarn_*.deb")
 	return v
 }
 
@@ -166,10 +173,13 @@ func (s *site) says(out string, want ...string) {
 	}
 }
 
-// writeTo is the command with which the client writes a new file into a path of a server. libnfs
-// makes a verifier from its clock, of which zfs-fuse keeps 31 bits: the shift makes it fit.
-func (v *server) writeTo(path string) string {
-	return "timeout 30 unshare --time --monotonic 2200000 nfs-cp /tmp/data \"nfs://" + v.address + path + "/$(date +%s%N)?version=4\""
+// writeTo is the command with which the client writes a new file into a directory of a server.
+func (v *server) writeTo(dir string) string { return v.writeFile(dir + "/$(date +%s%N)") }
+
+// writeFile is writeTo with a given name. libnfs makes a verifier from its clock, of which zfs-fuse keeps 31 bits: the
+// shift makes it fit.
+func (v *server) writeFile(path string) string {
+	return "timeout 30 unshare --time --monotonic 2200000 nfs-cp /tmp/data \"nfs://" + v.address + path + "?version=4\""
 }
 
 func (v *server) takesWrites(path string) {

@@ -19,11 +19,7 @@ func printResults(w io.Writer, results []result) {
 	var failures []failure
 	fmt.Fprintln(w, "\n== results")
 	for _, r := range results {
-		word := "ok"
-		if r.failed() {
-			word = "FAILED"
-		}
-		fmt.Fprintf(w, "%-6s %-24s %5.0f s %5d tests\n", word, r.name, r.took.Seconds(), r.passed+len(r.failures))
+		fmt.Fprintln(w, r.line())
 		passed, skipped, failures = passed+r.passed, skipped+r.skipped, append(failures, r.failures...)
 	}
 	for _, r := range results {
@@ -45,6 +41,17 @@ func printResults(w io.Writer, results []result) {
 		fmt.Fprintln(w, "also FAILED", failures[i].name)
 	}
 	fmt.Fprintf(w, "%d passed, %d failed, %d skipped\n", passed, len(failures), skipped)
+}
+
+func (r result) line() string {
+	if r.notRun != "" {
+		return fmt.Sprintf("NOT RUN %s: %s", r.name, r.notRun)
+	}
+	word := "ok"
+	if r.failed() {
+		word = "FAILED"
+	}
+	return fmt.Sprintf("%-6s %-24s %5.0f s %5d tests", word, r.name, r.took.Seconds(), r.passed+len(r.failures))
 }
 
 // shorten keeps the beginning and the end of a long message.

@@ -34,6 +34,8 @@ type result struct {
 	passed, skipped int
 	flaky           []testID
 	failures        []failure
+	// notRun says why the step was left out.
+	notRun string
 }
 
 func (r result) failed() bool { return len(r.failures) > 0 }
@@ -65,6 +67,9 @@ func (r *runner) runSuite(s suite, seed uint64) (results []result) {
 }
 
 func (r *runner) runStep(name string, s step, env string) result {
+	if _, _, err := r.shell(env, s.onlyIf.command); err != nil && s.onlyIf.command != "" {
+		return result{name: name, skipped: 1, notRun: s.onlyIf.otherwise}
+	}
 	began, res := time.Now(), result{name: name}
 	fmt.Fprintf(r.out, "\n== %s (%s)\n", name, began.Format(time.TimeOnly))
 	outcomes, printed, err := r.shell(env, s.line(r.goTest))

@@ -131,3 +131,14 @@ func TestNeededSuitesAndTheirLastPass(t *testing.T) {
 		t.Error("a commit that does not exist was accepted")
 	}
 }
+
+func TestResultsNameAStepThatDidNotRun(t *testing.T) {
+	for command, want := range map[string]string{"false": "NOT RUN gate/wire: no recordings\n0 passed, 0 failed, 1 skipped", "true": "FAILED gate/wire"} {
+		var out strings.Builder
+		r := &runner{dir: t.TempDir(), out: &out}
+		printResults(&out, r.runSuite(suite{name: "gate", steps: []step{{name: "wire", command: "false", onlyIf: condition{command, "no recordings"}}}}, 1))
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("with the condition %s, %q is not in:\n%s", command, want, &out)
+		}
+	}
+}

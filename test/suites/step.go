@@ -31,7 +31,12 @@ type step struct {
 	short, race bool
 	// env and flags are for go test, and args for the test binary. The shell expands them.
 	env, flags, args string
+	// onlyIf is for a step that needs files from outside of the repository.
+	onlyIf condition
 }
+
+// condition is a shell command that has to succeed, and the line for the results if it does not. The zero value holds.
+type condition struct{ command, otherwise string }
 
 // skipped matches the tests that the step leaves out.
 func (s step) skipped() string {

@@ -3,12 +3,12 @@ package main
 const (
 	e2e = "TARN_E2E=1"
 	// The recordings of a real Manila are kept outside of the repository.
-	manilaWire = `-manila-wire "${MANILA_WIRE:-$PWD/../shared/reference/manila-wire}"`
+	recordings = `"${MANILA_WIRE:-$PWD/../shared/reference/manila-wire}"`
 	// Permission bits do not bind root, so most end-to-end tests run without its rights.
 	asNobody = `-exec "$PWD/test/as-nobody"`
 
 	// The tests of test/e2e that need root or the sources, those of the suite alerts, and those that use other people's clients.
-	e2eOfRoot    = "TestManageOnRealPools|TestLostZoneWithATree|TestManilaWire|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
+	e2eOfRoot    = "TestManageOnRealPools|TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
 	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestWhyCopiesAreBehind"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
@@ -27,7 +27,11 @@ var gate = suite{name: "gate", installs: []string{"test"}, steps: []step{
 	{name: "race", packages: "./agent ./agent/lease ./agent/stream ./agent/mirror ./controlplane/consensus", short: true, race: true, flags: "-p 3"},
 	{name: "conformance", packages: "./zfs", run: "TestConformance"},
 	{name: "exports", packages: "./agent/export"},
-	{name: "e2e", packages: "./test/e2e", run: "TestReleased|TestManageOnRealPools|TestManilaWire", env: e2e, args: manilaWire},
+	{name: "e2e", packages: "./test/e2e", run: "TestReleased|TestManageOnRealPools", env: e2e},
+	{name: "manila", packages: "./test/e2e", run: "TestManilaWire", env: e2e, args: "-manila-wire " + recordings, onlyIf: condition{
+		command:   `test -n "${MANILA_WIRE:-}" || test -d ` + recordings,
+		otherwise: "the comparison with a real Manila did not run: its recordings are missing (MANILA_WIRE=DIR)",
+	}},
 	{name: "demo", command: "make demo STORAGE=zfs"},
 	{name: "package", packages: "./test/deploy", run: "TestPackageContents|TestFreshMachine"},
 }}
@@ -45,8 +49,8 @@ var suites = []suite{
 		step{name: "sequential", packages: sequential, short: true, race: true}),
 	onHost("model", step{packages: sequential + " ./test ./test/model ./test/suites"}),
 	onHost("e2e",
-		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10 " + manilaWire},
-		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
+		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
+		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
 		step{name: "demo", command: "make demo"},
 		step{name: "demo-nobody", command: "test/as-nobody bin/tarn demo"}),
 	onHost("alerts", step{packages: "./test/e2e", run: e2eOfAlerts, env: e2e, flags: asNobody}),
@@ -54,8 +58,10 @@ var suites = []suite{
 		step{name: "manila", packages: "./test/e2e", run: e2eOfClients, env: e2e, flags: asNobody},
 		step{name: "browser", packages: "./test/browser", env: e2e}),
 	onHost("install",
-		step{name: "package", packages: "./test/deploy", skip: "TestInstall|TestRecovery|TestRestores|TestSoak"},
+		step{name: "package", packages: "./test/deploy", skip: "TestInstall|TestRecovery|TestRestores|TestSoak|TestAnsible.*|TestRPM|TestDemoOnARM64"},
 		step{name: "manual", packages: "./test/deploy", run: "TestInstall", env: e2e, flags: "-parallel 6"}),
+	{name: "ansible", installs: []string{"test", "ansible"}, steps: []step{{packages: "./test/deploy", run: "TestAnsible.*", env: e2e}}},
+	{name: "ports", installs: []string{"test", "ports"}, steps: []step{{packages: "./test/deploy", run: "TestRPM|TestDemoOnARM64", env: e2e}}},
 	{name: "recovery", installs: []string{"test"}, fresh: true, steps: []step{{packages: "./test/deploy", run: "TestRecovery|TestRestores", env: e2e, flags: "-timeout 40m"}}},
 	onHost("soak", step{packages: "./test/deploy", run: "TestSoak", env: e2e, flags: "-timeout 1h"}),
 	{name: "addresses", installs: []string{"test", "chaos"}, steps: []step{{packages: "./test/addresses", env: e2e, flags: "-parallel 4"}}},
@@ -122,6 +128,7 @@ var risks = []risk{
 	{"worker, ZFS", "crashes zfs kernel-conformance", "agent zfs"},
 	{"backups", "kernel-backup chaos-backup", "agent/offsite agent/privsep cmd/tarn/past"},
 	{"API, commands, formats", "e2e race", "cmd controlplane internal proto raftfsm"},
+	{"packages, playbooks", "ansible ports", "deploy/ansible deploy/package"},
 	{"metrics, alerts", "alerts e2e", "metrics"},
 	{"Manila, pages", "clients race", "controlplane/identityv3 controlplane/manila controlplane/web"},
 	{"addresses", "addresses kernel-addresses servers-witness", "agent/endpoint agent/netns"},

@@ -1,0 +1,55 @@
+package deploy
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tarn/internal/testenv"
+)
+
+func needPorts(t *testing.T, programs ...string) {
+	if os.Getenv("TARN_E2E") == "" {
+		t.Skip("skipped: takes minutes; run make suite-ports")
+	}
+	testenv.Programs(t, programs...)
+}
+
+// The server is Debian, whose rpm knows of no installed systemd: hence --nodeps.
+func TestRPM(t *testing.T) {
+	needPorts(t, "rpm", "zfs-fuse", "ganesha.nfsd", "nfs-cp")
+	s := newSite(t, nil, "")
+	v := s.boot("s1", 1, true)
+	build := func(arguments ...string) string {
+		dir := t.TempDir()
+		run(t, "make", append([]string{"-C", tree, "rpm", "DIST=" + dir}, arguments...)...)
+		return v.copyIn([]string{strings.TrimSpace(run(t, "find", dir, "-name", "*.rpm"))})[0]
+	}
+	former, present := build("VERSION=0.0~20261230."+lastRelease), build()
+	v.sh("rpm --install --nodeps " + former + "; rpm --verify --nodeps tarn; ! systemctl is-enabled tarn-agent")
+	v.sh("tarn setup --pool tank; zfs create tank/home; chmod 777 /tank/home; echo old >/tank/home/old")
+	v.sh("truncate -s 1G /var/usb; zpool create usb /var/usb; tarn setup --pool usb; tarn replicate tank/home --to s1#usb --allow 192.0.2.0/24")
+	v.takesWrites(home)
+	v.servesThrough("an upgrade by rpm", home, func() { v.sh("rpm --upgrade --nodeps " + present) })
+	s.says(v.sh("systemctl is-enabled tarn-agent; tarn doctor; tarn host show s1 -o json"), strings.TrimSpace(run(t, "cat", tree+"/cmd/tarn/VERSION")))
+
+	s.says(v.sh("rpm --erase tarn"), "zfs mount 'tank/home'")
+	v.sh("test ! -e /usr/bin/tarn -a -s /etc/tarn/agent.toml -a -s /var/lib/tarn/pki/ca.key; ! pgrep -x tarn")
+	v.sh("zfs mount tank/home; grep old /tank/home/old")
+}
+
+// The demo starts its own program again, so the kernel has to call the emulator. A user namespace has its own table of
+// formats since Linux 6.7, which leaves that of the machine alone.
+func TestDemoOnARM64(t *testing.T) {
+	needPorts(t, "qemu-aarch64-static", "unshare")
+	program := filepath.Join(t.TempDir(), "tarn")
+	run(t, "env", "GOARCH=arm64", "make", "-C", tree, "build", "TARN="+program)
+	out := run(t, "unshare", "--user", "--map-root-user", "--mount", "--net", "sh", "-ec", `ip link set lo up
+		mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
+		cat /usr/lib/binfmt.d/qemu-aarch64.conf >/proc/sys/fs/binfmt_misc/register
+		"$0" version; "$0" demo --pace 5`, program)
+	if t.Log(out); !strings.Contains(out, "linux/arm64") {
+		t.Error("the program is not for arm64")
+	}
+}
