@@ -219,7 +219,7 @@ func TestTakeoverObstacles(t *testing.T) {
 			h.foreign(foreignName)
 			h.c.must(h.fs.Create(ctx, foreignName+"/child", nil, false))
 		}, func(h *testHost) { h.c.must(h.fs.Destroy(ctx, foreignName+"/child")) }},
-		{"marks of another", foreignName, "marks of replica", func(h *testHost) {
+		{"marks of another", foreignName, "properties of replica", func(h *testHost) {
 			h.foreign(foreignName)
 			h.c.must(h.fs.Set(ctx, foreignName, map[string]string{naming.MarkReplica: "x"}))
 		}, func(h *testHost) { h.c.must(h.fs.Inherit(ctx, foreignName, naming.MarkReplica)) }},
