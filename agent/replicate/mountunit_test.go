@@ -39,7 +39,7 @@ func (h *testHost) hasUnit(dataset string) bool {
 
 func TestKernelMountUnits(t *testing.T) {
 	if os.Getenv("TARN_VM") == "" {
-		t.Skip("needs OpenZFS's generator, and writes to /etc: make suite-kernel-boot")
+		t.Skip("needs OpenZFS's generator, and writes to /etc: make suite-kernel-replicate")
 	}
 	c := newClusterOn(t, onPools, 1)
 	a := c.hosts[0]

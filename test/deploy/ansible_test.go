@@ -3,7 +3,6 @@ package deploy
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,9 +15,6 @@ import (
 	"tarn/internal/testenv"
 )
 
-// lastRelease is the commit of 0.5.
-const lastRelease = "8227943f"
-
 // fleet is a site whose client runs the playbooks over SSH. Its servers are those of the example's inventory.
 type fleet struct {
 	*site
@@ -28,9 +24,7 @@ type fleet struct {
 }
 
 func newFleet(t *testing.T) *fleet {
-	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make suite-ansible")
-	}
+	inSuite(t, "ansible")
 	testenv.Programs(t, "ansible-playbook", "ssh", "sshd", "zfs-fuse", "ganesha.nfsd", "nfs-cp")
 	f := &fleet{site: newSite(t, nil, buildDeb(t, tree))}
 	archive := filepath.Join(t.TempDir(), "ansible.tar")
@@ -179,7 +173,7 @@ func TestAnsibleUpgrades(t *testing.T) {
 // installRelease sets the last release up by hand: s1 and s2 with storage, the witness s3, and the storage host s4.
 func (f *fleet) installRelease() {
 	sources := f.t.TempDir()
-	run(f.t.T, "sh", "-ec", `git clone -q --shared --no-checkout "$0" "$1"; git -C "$1" checkout -q "$2"`, tree, sources, lastRelease)
+	run(f.t.T, "sh", "-ec", `git clone -q --shared --no-checkout "$0" "$1"; git -C "$1" checkout -q "$2"`, tree, sources, testenv.LastRelease)
 	deb := buildDeb(f.t.T, sources)
 	for _, v := range f.servers {
 		v.run("dpkg", "-i", v.copyIn([]string{deb})[0])

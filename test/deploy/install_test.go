@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -15,9 +14,7 @@ const home = "/tank/home"
 // TestInstall runs every command of guidePages on machines that boot systemd, with the
 // package, zfs-fuse, NFS-Ganesha and libnfs.
 func TestInstall(t *testing.T) {
-	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make suite-install")
-	}
+	inSuite(t, "install")
 	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp", "psql", "smbd", "smbclient", "syncoid", "sanoid")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
 	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees,

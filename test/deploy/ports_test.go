@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,9 +9,7 @@ import (
 )
 
 func needPorts(t *testing.T, programs ...string) {
-	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make suite-ports")
-	}
+	inSuite(t, "ports")
 	testenv.Programs(t, programs...)
 }
 
@@ -26,7 +23,7 @@ func TestRPM(t *testing.T) {
 		run(t, "make", append([]string{"-C", tree, "rpm", "DIST=" + dir}, arguments...)...)
 		return v.copyIn([]string{strings.TrimSpace(run(t, "find", dir, "-name", "*.rpm"))})[0]
 	}
-	former, present := build("VERSION=0.0~20261230."+lastRelease), build()
+	former, present := build("VERSION=0.0~20261230."+testenv.LastRelease), build()
 	v.sh("rpm --install --nodeps " + former + "; rpm --verify --nodeps tarn; ! systemctl is-enabled tarn-agent")
 	v.sh("tarn setup --pool tank; zfs create tank/home; chmod 777 /tank/home; echo old >/tank/home/old")
 	v.sh("truncate -s 1G /var/usb; zpool create usb /var/usb; tarn setup --pool usb; tarn replicate tank/home --to s1#usb --allow 192.0.2.0/24")

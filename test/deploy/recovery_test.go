@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,9 +17,7 @@ const lifeSteps = 24
 // TestRecovery gives a tree a random life, which ends with the loss of home. Then each state that the off-site host had
 // must be at home, and the tree must have the files of one moment.
 func TestRecovery(t *testing.T) {
-	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make suite-recovery")
-	}
+	inSuite(t, "recovery")
 	testenv.Programs(t, "zfs-fuse", "zpool")
 	s := newSite(t, readGuide(t), debs(t, "1.0")[0])
 	l := &life{site: s, rand: testenv.Rand(t), s1: s.add("s1", 1, true), box: s.add("box", 9, true)}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -18,9 +17,7 @@ import (
 // random requests, with home alive and lost. Each result equals the test's own record, or the command names the
 // difference and fails.
 func TestRestores(t *testing.T) {
-	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes minutes; run make suite-recovery")
-	}
+	inSuite(t, "recovery")
 	testenv.Programs(t, "zfs-fuse", "zpool")
 	deb, seeds := debs(t, "1.0")[0], testenv.Rand(t)
 	for _, flag := range []string{"--backup", ""} {

@@ -56,6 +56,14 @@ func readGuide(t *testing.T) *guide {
 	return g
 }
 
+// inSuite keeps a test that takes minutes out of a plain go test.
+func inSuite(t *testing.T, suite string) {
+	t.Helper()
+	if os.Getenv("TARN_E2E") == "" {
+		t.Skip("skipped: takes minutes; run make suite-" + suite)
+	}
+}
+
 // site is servers on one switch. The machine with the switch is their NFS client.
 type site struct {
 	t      noted

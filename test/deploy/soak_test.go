@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -20,9 +19,7 @@ type footprint struct{ goroutines, files, heap int }
 // TestSoak lets shares, members and snapshots come and go. Afterwards the daemons must be as small as after the first rounds.
 // The nodes' bounded logs are filled first. A heap may grow by a fifth of its size without those.
 func TestSoak(t *testing.T) {
-	if os.Getenv("TARN_E2E") == "" {
-		t.Skip("skipped: takes over half an hour; run make suite-soak")
-	}
+	inSuite(t, "soak")
 	testenv.Programs(t, "zfs-fuse", "zpool")
 	s := newSite(t, readGuide(t), debs(t, "1.0")[0])
 	s1, s2 := s.add("s1", 1, true), s.add("s2", 2, true)

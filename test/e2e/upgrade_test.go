@@ -22,11 +22,8 @@ import (
 	"tarn/zfs/dirzfs"
 )
 
-// lastRelease is the newest released commit, and lastVersion its command version.
-const (
-	lastRelease = "8227943f"
-	lastVersion = raftfsm.Version10
-)
+// lastVersion is the command version of the last release.
+const lastVersion = raftfsm.Version10
 
 // TestRollingUpgrade replaces the last release by this build, one node at a time. After each node the
 // copies still follow. Promotions work between an old and a new agent, and with both command lines.
@@ -34,7 +31,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
 		t.Skip("skipped: takes minutes; run make suite-e2e")
 	}
-	old, installed := buildCommit(t, lastRelease), filepath.Join(t.TempDir(), "tarn")
+	old, installed := buildCommit(t, testenv.LastRelease), filepath.Join(t.TempDir(), "tarn")
 	if err := os.Symlink(old, installed); err != nil {
 		t.Fatal(err)
 	}

@@ -84,7 +84,7 @@ func TestUpgrade(t *testing.T) {
 	s.step("takeover", s.takeoverAfterShutdown)
 }
 
-// TestClientsWait takes the clients through boots of their server.
+// TestClientsWait takes the clients through boots of their server, and then through the ends of its leases.
 func TestClientsWait(t *testing.T) {
 	s := newSite(t, false)
 	s.step("setup", s.setUp)
@@ -99,6 +99,7 @@ func TestClientsWait(t *testing.T) {
 		w.endWithLocks(s1)
 	})
 	s.step("late pool and key", s.latePoolAndKey)
+	s.withWitness()
 }
 
 func (s *site) cutPower(m machine) {
@@ -121,6 +122,7 @@ func (s *site) latePoolAndKey() {
 	s.sh(s1, "zfs load-key tank/srv/ann </root/key")
 	s.until(s1, "mountpoint /tank/srv/ann") // test/encryption has the time limit: here each zfs command takes seconds
 	w.endWithLocksOf(s1, movingShare)
+	s.sh(s1, "zfs set keylocation=file:///root/key tank/srv/ann")
 }
 
 // takeoverAfterShutdown loses nothing. When the server is back, the clients of its own address get their error.

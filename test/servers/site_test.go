@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tarn/internal/testenv"
 )
 
 var (
@@ -22,8 +24,6 @@ var (
 
 const (
 	root = "../.."
-	// lastRelease is the newest released commit.
-	lastRelease = "8227943f"
 	// patience is how long a condition may take on these slow machines.
 	patience = 6 * time.Minute
 )
@@ -60,7 +60,7 @@ func buildPackages(t *testing.T, withRelease bool) string {
 	if withRelease {
 		script += `; git archive --prefix=src/ "$1" | tar -xC "$2"; make -C "$2/src" deb DIST="$0/released" VERSION=0.0~0 TOOLS="$PWD/.tools/bin"`
 	}
-	build := exec.Command("sh", "-ec", script, dir, lastRelease, t.TempDir())
+	build := exec.Command("sh", "-ec", script, dir, testenv.LastRelease, t.TempDir())
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the packages: %v\n%s", err, out)

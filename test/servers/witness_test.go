@@ -1,12 +1,8 @@
 package servers
 
-import "testing"
-
-// TestWitness has leases, and so a server that stops serving when it is alone. The client is the witness, too.
-func TestWitness(t *testing.T) {
+// withWitness has leases, and so a server that stops serving when it is alone. The client is the witness, too.
+func (s *site) withWitness() {
 	const page = "start/install.md"
-	s := newSite(t, false)
-	s.step("setup", s.setUp)
 	s.step("witness", func() {
 		s.sh(client, install)
 		s.types(s1, page, "tarn setup --invite")

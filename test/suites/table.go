@@ -7,8 +7,12 @@ const (
 	// Permission bits do not bind root, so most end-to-end tests run without its rights.
 	asNobody = `-exec "$PWD/test/as-nobody"`
 
+	// The gate runs these tests, so no suite repeats them.
+	e2eOfGate     = "TestReleased|TestManageOnRealPools"
+	packageOfGate = "TestPackageContents|TestFreshMachine"
+
 	// The tests of test/e2e that need root or the sources, those of the suite alerts, and those that use other people's clients.
-	e2eOfRoot    = "TestManageOnRealPools|TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
+	e2eOfRoot    = "TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
 	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestWhyCopiesAreBehind"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
@@ -27,13 +31,13 @@ var gate = suite{name: "gate", installs: []string{"test"}, steps: []step{
 	{name: "race", packages: "./agent ./agent/lease ./agent/stream ./agent/mirror ./controlplane/consensus", short: true, race: true, flags: "-p 3"},
 	{name: "conformance", packages: "./zfs", run: "TestConformance"},
 	{name: "exports", packages: "./agent/export"},
-	{name: "e2e", packages: "./test/e2e", run: "TestReleased|TestManageOnRealPools", env: e2e},
+	{name: "e2e", packages: "./test/e2e", run: e2eOfGate, env: e2e},
 	{name: "manila", packages: "./test/e2e", run: "TestManilaWire", env: e2e, args: "-manila-wire " + recordings, onlyIf: condition{
 		command:   `test -n "${MANILA_WIRE:-}" || test -d ` + recordings,
 		otherwise: "the comparison with a real Manila did not run: its recordings are missing (MANILA_WIRE=DIR)",
 	}},
 	{name: "demo", command: "make demo STORAGE=zfs"},
-	{name: "package", packages: "./test/deploy", run: "TestPackageContents|TestFreshMachine"},
+	{name: "package", packages: "./test/deploy", run: packageOfGate},
 }}
 
 // suites lists the suites of this machine. Each row of test/vm/suites adds one for a virtual machine.
@@ -50,7 +54,7 @@ var suites = []suite{
 	onHost("model", step{packages: sequential + " ./test ./test/model ./test/suites"}),
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
-		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
+		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
 		step{name: "demo", command: "make demo"},
 		step{name: "demo-nobody", command: "test/as-nobody bin/tarn demo"}),
 	onHost("alerts", step{packages: "./test/e2e", run: e2eOfAlerts, env: e2e, flags: asNobody}),
@@ -58,7 +62,7 @@ var suites = []suite{
 		step{name: "manila", packages: "./test/e2e", run: e2eOfClients, env: e2e, flags: asNobody},
 		step{name: "browser", packages: "./test/browser", env: e2e}),
 	onHost("install",
-		step{name: "package", packages: "./test/deploy", skip: "TestInstall|TestRecovery|TestRestores|TestSoak|TestAnsible.*|TestRPM|TestDemoOnARM64"},
+		step{name: "package", packages: "./test/deploy", skip: packageOfGate + "|TestInstall|TestRecovery|TestRestores|TestSoak|TestAnsible.*|TestRPM|TestDemoOnARM64"},
 		step{name: "manual", packages: "./test/deploy", run: "TestInstall", env: e2e, flags: "-parallel 6"}),
 	{name: "ansible", installs: []string{"test", "ansible"}, steps: []step{{packages: "./test/deploy", run: "TestAnsible.*", env: e2e}}},
 	{name: "ports", installs: []string{"test", "ports"}, steps: []step{{packages: "./test/deploy", run: "TestRPM|TestDemoOnARM64", env: e2e}}},
@@ -72,7 +76,6 @@ var suites = []suite{
 	onHost("schedules", step{packages: "./agent/gluster", run: "TestHostsFailInAnyOrder", flags: "-parallel 3 -timeout 1h", args: "-schedules 100"}),
 	servers("clients", "TestClientsWait"),
 	servers("upgrade", "TestUpgrade"),
-	servers("witness", "TestWitness"),
 	servers("tree", "TestTree"),
 	servers("pools", "TestPools"),
 	servers("backup", "TestBackup"),
@@ -131,6 +134,6 @@ var risks = []risk{
 	{"packages, playbooks", "ansible ports", "deploy/ansible deploy/package"},
 	{"metrics, alerts", "alerts e2e", "metrics"},
 	{"Manila, pages", "clients race", "controlplane/identityv3 controlplane/manila controlplane/web"},
-	{"addresses", "addresses kernel-addresses servers-witness", "agent/endpoint agent/netns"},
+	{"addresses", "addresses kernel-addresses servers-clients", "agent/endpoint agent/netns"},
 	{"writable shares", "writable schedules kernel-writable", "agent/gluster agent/mirror"},
 }
