@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -76,5 +77,17 @@ func TestPreviewPromotion(t *testing.T) {
 	}
 	if p, err := member.Replicas.PreviewPromotion(t.Context(), ask); !strings.Contains(p.GetObstacle(), "wait until it is in_sync") || s.Log.Proposals() != before {
 		t.Errorf("a member reads %v, %v", p, err)
+	}
+}
+
+func TestPreviewNamesAMissingFirstReport(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	_, target := s.AddPromotableShare(s.Operator())
+	s.Soft.Lead(time.Now())
+	s.Soft.Report(&tarnv1.ReportRequest{HostId: target.GetHostId(), SessionId: "first", Sequence: 9, RestUnchanged: true}, time.Now())
+	preview, err := s.Operator().Replicas.PreviewPromotion(t.Context(), &tarnv1.GetRequest{Id: target.GetId()})
+	if !strings.HasPrefix(preview.GetObstacle(), "the leader is new") {
+		t.Errorf("%v, %v", preview, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -195,6 +196,9 @@ func violationsOf(err error) []*tarnv1.FieldViolation {
 	}
 	if no, ok := errors.AsType[*raftfsm.Error](err); ok {
 		return []*tarnv1.FieldViolation{{Field: no.Field, Rule: no.Message}}
+	}
+	if coded, ok := errors.AsType[*connect.Error](err); ok {
+		return []*tarnv1.FieldViolation{{Rule: coded.Message()}}
 	}
 	return []*tarnv1.FieldViolation{{Rule: err.Error()}}
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/controlplane/observe"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -47,6 +48,20 @@ func TestFailoverPrefersAHostThatTheAddressCanFollowTo(t *testing.T) {
 		}
 		if w.run(2 * time.Minute); w.fencing().GetOwnerReplicaId() != want {
 			t.Errorf("the automatic failover took %s, want %s", w.fencing().GetOwnerReplicaId(), want)
+		}
+	}
+}
+
+func TestFailoverWaitsForTheReportsOfAllCopies(t *testing.T) {
+	for _, waits := range []bool{true, false} {
+		w := addressed(t, map[string]string{"tarn:auto_failover": "5m"})
+		w.hosts["a"].cut, w.hosts["b"].awaitsTurn = true, waits
+		w.lead()
+		if w.run(3 * observe.DefaultTTL); (w.fencing().GetOwnerReplicaId() == "s-a") != waits {
+			t.Errorf("b waits for its turn: %t; the owner is %s", waits, w.fencing().GetOwnerReplicaId())
+		}
+		if w.run(time.Minute); w.fencing().GetOwnerReplicaId() == "s-a" {
+			t.Error("the failover waits for ever")
 		}
 	}
 }

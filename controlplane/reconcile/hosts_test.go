@@ -26,6 +26,8 @@ type simHost struct {
 	seq     uint64
 	// cut off from the control plane and from other hosts; clients still reach it.
 	cut bool
+	// awaitsTurn: its reports leave its replicas out.
+	awaitsTurn bool
 	// health of its pool is reported if it is set. While that is SUSPENDED, no replica changes.
 	health    string
 	integrity *tarnv1.PoolIntegrity
@@ -146,6 +148,9 @@ func (h *simHost) act() {
 				ReplicaId: id, ShareId: r.share, Pool: "p", Dataset: "p/tarn/" + id, Epoch: r.epoch, Primary: r.role == tarnv1.Role_ROLE_ACTIVE,
 			})
 		}
+	}
+	if h.awaitsTurn {
+		report.Full, report.RestUnchanged, report.Replicas = false, true, nil
 	}
 	h.seq, h.heardAt = h.seq+1, h.w.now
 	report.Sequence = h.seq
