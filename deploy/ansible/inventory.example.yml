@@ -1,5 +1,6 @@
 all:
   vars:
+    ansible_user: root # any other user needs sudo
     tarn_pools: [tank]
 
 # The control plane: up to three machines. They get the key of the certificate authority.

@@ -187,7 +187,7 @@ func (f *fleet) installRelease() {
 		f.t.Fatal(err)
 	}
 	f.servers[3].sh("tarn setup --pool tank --join " + plain.Text())
-	f.client.write("/opt/ansible/inventory.yml", "tarn_nodes: {hosts: {s1: , s2: , s3: }}\ntarn_hosts: {hosts: {s1: , s2: , s4: }}\n")
+	f.client.write("/opt/ansible/inventory.yml", "all: {vars: {ansible_user: root}}\ntarn_nodes: {hosts: {s1: , s2: , s3: }}\ntarn_hosts: {hosts: {s1: , s2: , s4: }}\n")
 }
 
 // keepWriting lets the client write files into home on the servers in turn. stop returns the acknowledged ones.
