@@ -6,6 +6,10 @@
   gather_facts: false
   tasks:
     - ansible.builtin.import_role: {name: tarn, tasks_from: survey}
+    - name: Check that each new storage host has pools
+      ansible.builtin.fail:
+        msg: Set tarn_pools for {{ inventory_hostname }} in the inventory.
+      when: tarn_is_host and not tarn_pool_list and tarn_daemons.stdout == ''
 
 - name: Install the control-plane nodes
   hosts: tarn_nodes

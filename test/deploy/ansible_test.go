@@ -31,7 +31,7 @@ func newFleet(t *testing.T) *fleet {
 	run(t, "tar", "-C", tree+"/deploy", "-cf", archive, "ansible")
 	f.newest = f.client.copyIn([]string{f.deb, archive})[0]
 	f.client.sh("cd /opt; tar -xf ansible.tar; cp ansible/inventory.example.yml ansible/inventory.yml; ssh-keygen -q -t ed25519 -N '' -f key")
-	f.client.write("/etc/ssh/ssh_config", "IdentityFile /opt/key\nIdentitiesOnly yes\nStrictHostKeyChecking accept-new\nServerAliveInterval 5\n")
+	f.client.write("/etc/ssh/ssh_config", "IdentityFile /opt/key\nIdentitiesOnly yes\nStrictHostKeyChecking accept-new\n")
 	for n := 1; n <= 4; n++ {
 		v := f.boot(fmt.Sprint("s", n), n, true)
 		f.client.sh(fmt.Sprintf("echo %s %s >>/etc/hosts", v.address, v.name))
@@ -135,6 +135,18 @@ func TestAnsibleInstalls(t *testing.T) {
 			t.Errorf("the journal of %s has a token or a key, or lacks Ansible's lines", v.name)
 		}
 	}
+}
+
+func TestAnsibleRefuses(t *testing.T) {
+	f := newFleet(t)
+	f.says(f.play("install.yml --limit s1 -e tarn_package=/none.deb", "s1"), "There is no file /none.deb")
+	f.says(f.play("install.yml -e tarn_pools=", "s2", "s3", "s4"), "Set tarn_pools for s2")
+	for _, v := range f.servers[:2] {
+		v.sh("test ! -e /usr/bin/tarn; dpkg -i " + v.copyIn([]string{f.deb})[0] + "; tarn setup --new-cluster --witness")
+	}
+	f.says(f.play("install.yml --limit s4", "s4"), "different clusters", "(s1)", "(s2)")
+	f.servers[3].cable("down") // Ansible has kept its connection
+	f.says(f.play("upgrade.yml --limit s4", "s4"), "UNREACHABLE")
 }
 
 func TestAnsibleUpgrades(t *testing.T) {

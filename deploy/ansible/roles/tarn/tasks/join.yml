@@ -1,8 +1,3 @@
-- name: Check that a storage host has pools
-  ansible.builtin.fail:
-    msg: Set tarn_pools for {{ inventory_hostname }} in the inventory.
-  when: tarn_is_host and not tarn_pool_list
-
 - ansible.builtin.import_tasks: package.yml
 
 - name: Join the cluster

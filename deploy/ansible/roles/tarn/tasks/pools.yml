@@ -12,8 +12,9 @@
     - name: Compare zone and domain
       ansible.builtin.fail:
         msg: >-
-          {{ tarn_name }} is in zone {{ host.availability_zone }} and domain {{ domains | join(', ') }}, but the inventory
-          says {{ tarn_zone }} and {{ tarn_domain }}. Correct the inventory, or edit /etc/tarn/agent.toml and restart tarn-agent.
+          {{ tarn_name }} is in zone {{ host.availability_zone }} and domain {{ domains | join(', ') }}, but tarn_zone is
+          {{ tarn_zone }} and tarn_domain is {{ tarn_domain }}.
+          Correct the inventory, or edit /etc/tarn/agent.toml and restart tarn-agent.
       when: host.availability_zone != tarn_zone | string or domains | difference([tarn_domain | string]) | length > 0
 
     - name: Add new pools

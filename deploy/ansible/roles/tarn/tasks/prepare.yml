@@ -3,7 +3,7 @@
     msg: "{{ inventory_hostname }} is not set up. Run install.yml first, or leave it out with --limit."
   when: tarn_daemons.stdout == ''
 
-- name: Save a control-plane backup
+- name: Save a control-plane backup in /var/backups
   ansible.builtin.command: tarn operator snapshot save /var/backups/tarn-{{ now(utc=true, fmt='%Y%m%dT%H%M%SZ') }}
   delegate_to: "{{ tarn_operator }}"
   run_once: true
