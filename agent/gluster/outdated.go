@@ -116,15 +116,19 @@ func (r *replica) recordOutdated(ctx context.Context, absent int) error {
 	var own int
 	var id string
 	r.locked(func() { own, id = r.slot, r.want.GetMirror().GetSlots()[absent].GetReplicaId() })
-	switch recorded := r.outdatedSlot(); {
-	case recorded == absent:
-	case recorded >= 0 || own < 0 || own == absent:
+	recorded := r.outdatedSlot()
+	if recorded >= 0 && recorded != absent || own < 0 || own == absent {
 		return errOutdated
-	default:
+	}
+	// A recorded brick that is back takes writes again, so a full one can have missed some since. While it is away, a backlog
+	// could not be healed, and a refusal would stop the share.
+	if recorded < 0 || r.holds(func() bool { return r.reached(absent) }) {
 		const sumOfSlots = 0 + 1 + 2
 		if err := r.checkNoBacklog(ctx, sumOfSlots-own-absent); err != nil {
 			return err
 		}
+	}
+	if recorded < 0 {
 		if err := errors.Join(durable.Replace(r.outdatedFile(), []byte(id)), durable.SyncDir(filepath.Dir(r.logs))); err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package gluster
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -134,4 +135,36 @@ func TestOutdatedBrickIsReportedWithoutAWrite(t *testing.T) {
 	a.start()
 	c.serving()
 	c.healed()
+}
+
+// While z is back but still outdated, the full brick of a misses a write. So a and b are no pair any more.
+func TestRecordDoesNotHideANewerBacklog(t *testing.T) {
+	c, a, b, z := three(t, func(c *cluster) { c.hosts[0].limit() })
+	first, second := b.create("first", ""), b.create("second", "")
+	c.refuseHealers(a, b, z)
+	c.kill(z)
+	c.must(b.client().write(c.ctx, first, 0, "one"))
+	z.start()
+	c.serving()
+	c.connected()
+	filler := a.fill()
+	c.must(b.client().write(c.ctx, second, 0, "two"))
+	c.until("two backlogs", func() bool { return b.lags(a) && b.lags(z) })
+
+	c.cut(a, z)
+	r, answer := a.replica(), pair{}
+	c.until("a decision about two bricks", func() bool {
+		r.locked(func() { answer = r.pairs[2] })
+		return answer != pair{}
+	})
+	if !errors.Is(answer.differs, errOutdated) {
+		t.Errorf("a host goes on with a brick that lacks a write: %+v", answer)
+	}
+	c.must(os.Remove(filler))
+	c.refuseHealers()
+	c.mend()
+	c.serving()
+	c.healed()
+	z.stores("first", "one")
+	a.stores("second", "two")
 }
