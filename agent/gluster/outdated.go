@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"tarn/agent/mirror"
@@ -122,7 +123,8 @@ func (r *replica) recordOutdated(ctx context.Context, absent int) error {
 	}
 	// A recorded brick that is back takes writes again, so a full one can have missed some since. While it is away, a backlog
 	// could not be healed, and a refusal would stop the share.
-	if recorded < 0 || r.holds(func() bool { return r.reached(absent) }) {
+	usesIt := func(c *client) bool { return c.connected(absent) }
+	if recorded < 0 || r.holds(func() bool { return slices.ContainsFunc(r.heads(), usesIt) }) {
 		const sumOfSlots = 0 + 1 + 2
 		if err := r.checkNoBacklog(ctx, sumOfSlots-own-absent); err != nil {
 			return err

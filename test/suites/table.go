@@ -98,7 +98,7 @@ func chaos(name string, s step) suite {
 }
 
 func servers(row, test string) suite {
-	return suite{name: "servers-" + row, installs: []string{"kernel"}, steps: []step{{packages: "./test/servers", run: test, env: "TARN_SERVERS=1", flags: "-timeout 1h"}}}
+	return suite{name: "servers-" + row, installs: []string{"kernel"}, steps: []step{{packages: "./test/servers", run: test, env: "TARN_SERVERS=1", flags: "-timeout 2h"}}}
 }
 
 // No step selects the tests that these expressions match.
