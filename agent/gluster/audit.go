@@ -57,8 +57,8 @@ func (r *replica) audit(ctx context.Context) error {
 
 // inForce reports whether all connections, heads and addresses agree with the assignment.
 func (r *replica) inForce() bool {
-	for p, c := range r.clients {
-		if p != partHealer && (!r.shouldServe() || c.applied != r.quorum() || c.eager && !r.hasAll(c)) {
+	for _, c := range r.clients {
+		if !c.heals && (!r.shouldServe() || c.applied != r.quorum() || c.eager && !r.hasAll(c)) {
 			return false
 		}
 		for i, l := range c.links {

@@ -35,7 +35,7 @@ var errQuorum = errors.New("the NFS server has lost its quorum")
 type client struct {
 	*task
 	links [slots]*link
-	heals bool // it is the healer
+	heals bool // it is the healer, or the mount of lookUp
 	// starting marks the slots for whose first connection the process still waits before it serves.
 	starting [slots]bool
 	// quorum is the number of bricks below which the process is killed; 0 for the healer.

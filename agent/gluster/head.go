@@ -17,8 +17,8 @@ import (
 
 // heads returns the heads that run or start.
 func (r *replica) heads() (all []*client) {
-	for p, c := range r.clients {
-		if p != partHealer {
+	for _, c := range r.clients {
+		if !c.heals {
 			all = append(all, c)
 		}
 	}

@@ -155,7 +155,7 @@ func (r *replica) endOutdated(ctx context.Context) int {
 	o.mu.Unlock()
 	if slot < 0 || !r.holds(func() bool { return r.reached(slot) }) {
 		return -1
-	} else if holders > 0 || !r.holds(func() bool { return r.reached(0) && r.reached(1) && r.reached(2) }) {
+	} else if holders > 0 || !r.holds(r.reachedAll) {
 		return slot
 	}
 	for _, other := range []int{(slot + 1) % slots, (slot + 2) % slots} {

@@ -36,12 +36,13 @@ const (
 	partOwn
 	partService
 	partHealer
+	partLookup
 	parts
 )
 
 // String returns the name of the part's files.
 func (p part) String() string {
-	return [parts]string{"brick", "audit", "port", "root", "own", "service", "healer"}[p]
+	return [parts]string{"brick", "audit", "port", "root", "own", "service", "healer", "lookup"}[p]
 }
 
 // replica runs the programs of one replica. Its parts wait for conditions on the fields below mu.
@@ -136,6 +137,7 @@ func (r *replica) run(ctx context.Context) {
 		r.keep(rest, partRoot, func() bool { return r.rootPending() && r.ready && r.hasQuorum() && !r.want.GetSuspended() }, r.changeRoot)
 	})
 	others.Go(func() { r.keep(rest, partHealer, r.needsHealer, r.runHealer) })
+	others.Go(func() { r.keep(rest, partLookup, r.reachedAll, r.lookUpBacklog) })
 	others.Go(func() { r.trimLogs(rest) })
 	for i := range slots {
 		others.Go(func() { r.watchSlot(rest, i) })
@@ -268,6 +270,8 @@ func (r *replica) member(slot int) string {
 
 // reached reports whether the brick of a slot answers.
 func (r *replica) reached(slot int) bool { return r.inUse(slot) && r.answering[slot] == r.member(slot) }
+
+func (r *replica) reachedAll() bool { return r.reached(0) && r.reached(1) && r.reached(2) }
 
 func (r *replica) quorum() int { return int(r.want.GetMirror().GetQuorum()) }
 
