@@ -204,25 +204,3 @@ func (r *replica) pending(path string, slot int) ([3]uint32, error) {
 	}
 	return [3]uint32{value.word(), value.word(), value.word()}, nil
 }
-
-// pathOf returns a path of the file with an id. Below .glusterfs, a file has a hard link named by its id.
-// A directory has a symbolic link, without attributes, to "../../ab/cd/PARENT-ID/NAME". The kernel would
-// follow only 40 of those.
-func (r *replica) pathOf(id string) (string, error) {
-	var below string
-	for id != rootID {
-		handle := filepath.Join(r.brick(), ".glusterfs", id[:2], id[2:4], id)
-		if _, err := unix.Lgetxattr(handle, "trusted.gfid", nil); err != unix.ENODATA {
-			return handle + below, err
-		}
-		target, err := os.Readlink(handle)
-		if err != nil {
-			return "", err
-		}
-		id, below = filepath.Base(filepath.Dir(target)), "/"+filepath.Base(target)+below
-		if !isID(id) || len(below) > unix.PathMax {
-			return "", fmt.Errorf("%s does not lead to a directory", handle)
-		}
-	}
-	return r.brick() + below, nil
-}

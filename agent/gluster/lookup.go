@@ -8,104 +8,128 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 
 	"tarn/agent/netns"
 )
 
-// An interrupted creation or deletion can leave a name on only one of the two bricks that are up to date. The healer then never
-// completes the third, since it expects the file on both (afr_selfheal_newentry_mark). A lookup of the name copies it to all
-// bricks (afr_selfheal_name). No client may ever ask for it, so a replica looks up the files of a lasting backlog itself.
+// After an interrupted change of a directory, two bricks can differ in a name although neither is recorded as behind. If one
+// lacks the file, the healer never completes the third brick (afr_selfheal_newentry_mark). If they have different files, the
+// name gives EIO. Only a lookup of the name heals it (afr_selfheal_name), so a replica makes such lookups itself.
 
 const (
 	// lookUpAfter is the age of a backlog at which lookups begin, and the shortest time between two turns.
 	lookUpAfter = 10 * time.Second
-	// filesPerTurn is the number of files that one mount looks up.
-	filesPerTurn = 100
+	// lookUpTurn is the time that one turn spends on the backlog.
+	lookUpTurn = 3 * time.Second
+	// maxSuspects limits the names that wait for a turn. One that is dropped returns at its next use.
+	maxSuspects = 1000
 )
 
-// lookUpBacklog goes through the brick's index in turns, while a backlog lasts. It rests ten times as long as it has worked.
-func (r *replica) lookUpBacklog(ctx context.Context) error {
+// healedName returns the name that a call locks in order to heal it. The layout is that of gfx_entrylk_req.
+func healedName(c call) (e entry, heals bool) {
+	const selfHeal = -6 // GF_CLIENT_PID_SELF_HEALD
+	if c.procedure != procEntryLock || int32(c.credentials.word()) != selfHeal {
+		return entry{}, false
+	}
+	parent, err := uuid.FromBytes(c.arguments.take(16))
+	c.arguments.take(16) // the command, the type and a length
+	return entry{parent.String(), string(c.arguments.opaque())}, err == nil
+}
+
+// suspect notes a name for the next turn, since a head cannot choose between different files.
+func (r *replica) suspect(e entry) {
+	r.locked(func() {
+		if !slices.Contains(r.suspects, e) && len(r.suspects) < maxSuspects {
+			r.suspects = append(r.suspects, e)
+		}
+	})
+}
+
+func (r *replica) needsLookups() bool {
+	return len(r.suspects) > 0 || slices.ContainsFunc(r.backlogs, func(b backlog) bool { return time.Since(b.since) >= lookUpAfter })
+}
+
+// healNames looks up suspect names and the files of a lasting backlog, in turns. It rests five times as long as it has worked.
+func (r *replica) healNames(ctx context.Context) error {
 	index, err := os.Open(r.pendingIndex())
 	if err != nil {
 		return err
 	}
 	defer index.Close()
-	lasts := func(b backlog) bool { return time.Since(b.since) >= lookUpAfter }
-	for began := time.Now(); pause(ctx, max(lookUpAfter, 10*time.Since(began))); {
-		if began = time.Now(); !r.holds(func() bool { return slices.ContainsFunc(r.backlogs, lasts) }) {
+	r.setFailure(partLookup, nil)
+	for rest := lookUpAfter; pause(ctx, rest); {
+		if rest = time.Second; !r.holds(r.needsLookups) {
 			continue
 		}
-		paths, err := r.nextPaths(index)
-		if err == nil && len(paths) > 0 {
-			err = r.lookUp(ctx, paths)
+		began := time.Now()
+		if err := r.lookUp(ctx, index); err != nil && ctx.Err() == nil { // no fault of this replica: any host may refuse healers
+			r.log.Warn("the names to heal were not looked up; this is tried again", "err", err)
 		}
-		if err != nil && ctx.Err() == nil { // no fault of this replica: any host may refuse healers for a while
-			r.log.Warn("the files to heal were not looked up; this is tried again", "err", err)
-		}
+		rest = max(lookUpAfter, 5*time.Since(began))
 	}
 	return nil
 }
 
-// nextPaths returns the paths of the next files of the index. After the last it begins again.
-func (r *replica) nextPaths(index *os.File) (paths []string, err error) {
-	ids, err := index.Readdirnames(filesPerTurn)
-	if err == io.EOF || err == nil && len(ids) < filesPerTurn {
-		_, err = index.Seek(0, io.SeekStart)
-	}
-	for _, id := range ids {
-		if path := r.pathInShare(id); path != "" {
-			paths = append(paths, path)
-		}
-	}
-	return paths, err
-}
-
-// pathInShare returns a path by which clients find the file with an id. It is empty for the root and for a deleted file.
-func (r *replica) pathInShare(id string) string {
-	if !isID(id) {
-		return ""
-	}
-	path, err := r.pathOf(id)
-	if parent, name := parentAndName(path); err == nil && isID(parent) {
-		path, err = r.pathOf(parent)
-		path += "/" + name
-	}
-	if err != nil {
-		return ""
-	}
-	return strings.TrimPrefix(path, r.brick())
-}
-
-// parentAndName returns the directory's id and the name of one of a file's links. A brick records them for all files but
-// directories (posix_set_gfid2path_xattr).
-func parentAndName(path string) (parent, name string) {
-	buffer := make([]byte, 64<<10)        // XATTR_LIST_MAX
-	n, _ := unix.Llistxattr(path, buffer) // a deleted file has no links
-	for key := range strings.SplitSeq(string(buffer[:max(n, 0)]), "\x00") {
-		if !strings.HasPrefix(key, "trusted.gfid2path.") {
-			continue
-		}
-		if n, err := unix.Lgetxattr(path, key, buffer); err == nil {
-			parent, name, _ = strings.Cut(string(buffer[:n]), "/")
-			break
-		}
-	}
-	return parent, name
-}
-
-// lookUp looks paths up through a mount that reaches the bricks as a healer does.
-func (r *replica) lookUp(ctx context.Context, paths []string) error {
+// lookUp is one turn. Its mount reaches the bricks as a healer does, and gives a name the file that most of them have.
+func (r *replica) lookUp(ctx context.Context, index *os.File) error {
 	c := &client{task: r.newTask(ctx, partLookup, netns.Host, nil), heals: true}
 	defer r.release(partLookup, c)
 	if err := r.open(partLookup, c); err != nil {
 		return err
 	}
-	volfile := r.mirrorVolfile(c.socket, 2, selfHeal(false)...).finish(r.share)
+	volfile := r.mirrorVolfile(c.socket, 2, append(selfHeal(false), "favorite-child-policy majority")...).finish(r.share)
 	return r.withMount(c.ctx, partLookup, volfile, func(root string) error {
-		for _, path := range paths {
-			_, _ = os.Lstat(root + path) // a file that is not healed stays in the index
+		var suspects []entry
+		r.locked(func() { suspects, r.suspects = r.suspects, nil })
+		for _, e := range suspects {
+			r.lookUpEntry(root, e)
 		}
-		return nil
+		return r.lookUpBacklog(ctx, root, index)
 	})
+}
+
+// lookUpBacklog looks up the next files of the index. After the last, the next turn begins anew.
+func (r *replica) lookUpBacklog(ctx context.Context, root string, index *os.File) error {
+	for began := time.Now(); time.Since(began) < lookUpTurn && ctx.Err() == nil; {
+		ids, err := index.Readdirnames(1)
+		if err == io.EOF {
+			_, err = index.Seek(0, io.SeekStart)
+		}
+		if len(ids) == 0 {
+			return err
+		}
+		if e, found := r.entryOf(ids[0]); found {
+			r.lookUpEntry(root, e)
+		}
+	}
+	return nil
+}
+
+// lookUpEntry logs only a name that the bricks still dispute. Clients may have deleted any other.
+func (r *replica) lookUpEntry(root string, e entry) {
+	dir, err := r.pathOf(e.parent)
+	path := strings.TrimPrefix(dir, r.brick()) + "/" + e.name
+	if err == nil && resolve(root, path) == unix.EIO {
+		r.log.Warn("the bricks have different files under one name, and no majority yet", "path", path)
+	}
+}
+
+// resolve looks up each part of a path below root, and follows no symbolic link. It does not stat the file, because the
+// mount would then choose among differing contents, too (afr_txn_refresh_done).
+func resolve(root, path string) error {
+	const flags = unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	fd, err := unix.Open(root, flags, 0)
+	if err != nil {
+		return err
+	}
+	for name := range strings.SplitSeq(strings.TrimPrefix(path, "/"), "/") {
+		next, err := unix.Openat(fd, name, flags, 0)
+		if _ = unix.Close(fd); err != nil {
+			return err
+		}
+		fd = next
+	}
+	return unix.Close(fd)
 }

@@ -3,9 +3,12 @@ package gluster
 import (
 	"context"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 const procMkdir, procCreate = 4, 23
@@ -25,7 +28,7 @@ func (i *interruptible) prepare(c *cluster) {
 	}
 }
 
-// interrupt restarts a host as soon as a change of a name has reached its own brick. The client does not repeat the change.
+// interrupt kills a host as soon as a change of a name has reached its own brick. The client does not repeat the change.
 func (i *interruptible) interrupt(h *host, procedure uint32, name string, change func(context.Context)) {
 	exists := func() bool { _, err := os.Lstat(h.mount + "/brick/" + name); return err == nil }
 	before := exists()
@@ -39,7 +42,6 @@ func (i *interruptible) interrupt(h *host, procedure uint32, name string, change
 	giveUp()
 	client.Wait()
 	i.held.Store(0)
-	h.start()
 }
 
 // While z is away, a name comes to be on the brick of a alone. No client uses that name again.
@@ -71,7 +73,7 @@ func TestHealEndsAfterAnInterruptedChange(t *testing.T) {
 			c.must(l.write(c.ctx, mount, l.newFile()))
 			c.must(l.unlink(c.ctx, mount, deleted))
 			fault(&i, a, b)
-			z.start()
+			c.startAll()
 			c.healed()
 			c.settle(l)
 		})
@@ -90,6 +92,7 @@ func TestNewBrickFillsAfterAnInterruptedCreation(t *testing.T) {
 	a.create("whole", "data")
 	mount := a.hard()
 	i.interrupt(a, procCreate, "half", func(ctx context.Context) { _ = mount.Write(ctx, "half", 0, nil) })
+	a.start()
 	c.serving()
 	c.healed()
 
@@ -98,4 +101,85 @@ func TestNewBrickFillsAfterAnInterruptedCreation(t *testing.T) {
 	c.change(2, a.as(complete), b.as(complete), next.as(filling))
 	c.healed()
 	next.stores("whole", "data")
+}
+
+// A program saves a file by renaming a new one over it, and the rename reaches only the brick of a.
+func TestFileIsReadableAfterAnInterruptedSave(t *testing.T) {
+	for name, test := range map[string]struct {
+		away, writtenAgain bool
+		want               string
+	}{
+		"one host fails":            {want: "old"},
+		"the file is written again": {writtenAgain: true, want: "later"},
+		"the third host is away":    {away: true, want: "new"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var i interruptible
+			c, a, b, z := three(t, i.prepare)
+			mount := a.hard()
+			create := func(name, content string) {
+				c.must(mount.Write(c.ctx, name, 0, []byte(content)))
+				mount.Forget(c.ctx, name)
+			}
+			create("file", "stale")
+			if test.away {
+				c.kill(z)
+			}
+			c.must(mount.Remove(c.ctx, "file"))
+			create("file", "old")
+			create("draft", "new")
+			i.interrupt(a, procRename, "draft", func(ctx context.Context) { _ = mount.Rename(ctx, "draft", "file") })
+			if test.writtenAgain {
+				c.must(b.client().write(c.ctx, b.lookup("file"), 0, "later"))
+			}
+			c.startAll()
+			c.serving()
+			c.connected()
+			c.healed()
+			for _, h := range c.hosts {
+				h.comesToRead("file", test.want)
+				h.comesToRead("draft", "new")
+			}
+			c.healed()
+			for _, h := range c.hosts {
+				h.stores("file", test.want)
+				h.stores("draft", "new")
+			}
+		})
+	}
+}
+
+// comesToRead checks the first read that does not fail.
+func (h *host) comesToRead(name, want string) {
+	h.c.t.Helper()
+	read := reader(h.c.ctx, h.hard())
+	h.c.until("a read of "+name, func() bool {
+		got, err := read(name)
+		if err == nil && string(got) != want {
+			h.c.t.Errorf("%s reads %q in %s, want %q", h.ip, got, name, want)
+		}
+		return err == nil
+	})
+}
+
+// ZFS neither destroys nor exports a dataset that is mounted in any namespace.
+func TestMountFollowsTheHostsUnmounts(t *testing.T) {
+	c, a, _, _ := three(t)
+	pool := t.TempDir()
+	c.must(unix.Mount("pool", pool, "tmpfs", 0, ""))
+	defer unix.Unmount(pool, unix.MNT_DETACH)
+	c.must(unix.Mount("", pool, "", unix.MS_SHARED, "")) // as under systemd
+	dataset := pool + "/dataset"
+	c.must(os.Mkdir(dataset, 0o700))
+	c.must(unix.Mount("dataset", dataset, "tmpfs", 0, ""))
+	r := a.replica()
+	c.must(r.withMount(c.ctx, partAudit, r.localVolfile(0), func(root string) error {
+		c.must(unix.Unmount(dataset, 0))
+		process, _, _ := strings.Cut(root, "/root/")
+		mounts, err := os.ReadFile(process + "/mounts")
+		if strings.Contains(string(mounts), dataset) {
+			t.Errorf("%s is still mounted for %s", dataset, process)
+		}
+		return err
+	}))
 }

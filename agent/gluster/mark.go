@@ -62,7 +62,7 @@ func (r *replica) isMarked(slot int) bool {
 }
 
 // withMount calls use with the root of a FUSE mount of a volfile. The mount is in a namespace of its own,
-// and so ends with its process.
+// and so ends with its process. That namespace follows the host's unmounts, so that it keeps no dataset busy.
 func (r *replica) withMount(ctx context.Context, p part, volfile string, use func(root string) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*patience)
 	defer cancel()
@@ -73,7 +73,8 @@ func (r *replica) withMount(ctx context.Context, p part, volfile string, use fun
 		return err
 	}
 	// Only the client with the PID -12, GF_CLIENT_PID_ADD_REPLICA_MOUNT, may set trusted.add-brick.
-	pid, err := t.start(unix.CLONE_NEWNS, nil, "glusterfs", "-N", "-f", dir+".vol", "--volfile-id", "local", "--client-pid=-12", "-l", t.log, "-L", "WARNING", dir)
+	pid, err := t.start(nil, "unshare", "--mount", "--propagation", "slave",
+		"glusterfs", "-N", "-f", dir+".vol", "--volfile-id", "local", "--client-pid=-12", "-l", t.log, "-L", "WARNING", dir)
 	if err != nil {
 		return err
 	}

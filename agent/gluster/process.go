@@ -84,12 +84,12 @@ func (t *task) close() {
 
 // spawn starts a program with additional environment variables.
 func (t *task) spawn(env []string, command ...string) error {
-	_, err := t.start(0, env, command...)
+	_, err := t.start(env, command...)
 	return err
 }
 
-// start starts a program in the new namespaces that unshare names, and returns its PID.
-func (t *task) start(unshare uintptr, env []string, command ...string) (int, error) {
+// start is spawn, and returns the PID.
+func (t *task) start(env []string, command ...string) (int, error) {
 	out, err := os.OpenFile(t.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return 0, err
@@ -97,7 +97,7 @@ func (t *task) start(unshare uintptr, env []string, command ...string) (int, err
 	defer out.Close()
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", append(os.Environ(), env...), out, out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL, Unshareflags: unshare}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ctx.Err() != nil {

@@ -86,6 +86,7 @@ type replica struct {
 	former     []string       // those of its former owner
 	audited    *tarnv1.Mirror // the mirror for which backlogs were counted
 	backlogs   []backlog
+	suspects   []entry // the names that a head has tried to heal
 	full       bool
 	failures   [parts]failure
 	lastServed time.Time // when a report last found nothing missing
@@ -137,7 +138,7 @@ func (r *replica) run(ctx context.Context) {
 		r.keep(rest, partRoot, func() bool { return r.rootPending() && r.ready && r.hasQuorum() && !r.want.GetSuspended() }, r.changeRoot)
 	})
 	others.Go(func() { r.keep(rest, partHealer, r.needsHealer, r.runHealer) })
-	others.Go(func() { r.keep(rest, partLookup, r.reachedAll, r.lookUpBacklog) })
+	others.Go(func() { r.keep(rest, partLookup, r.reachedAll, r.healNames) })
 	others.Go(func() { r.trimLogs(rest) })
 	for i := range slots {
 		others.Go(func() { r.watchSlot(rest, i) })

@@ -93,7 +93,7 @@ func (r *replica) forward(ctx context.Context, conn net.Conn, replica string, lo
 	}
 	var copying sync.WaitGroup
 	splice(&copying, conn, brick, locks, spliceEvents{
-		calls:    func() bool { return r.await(ctx, func() bool { return r.agree(r.reached) }) },
+		calls:    func(call) bool { return r.await(ctx, func() bool { return r.agree(r.reached) }) },
 		accepted: func() {}, failed: func() { locks.end(); _, _ = conn.Close(), brick.Close() }, refused: func() bool { return r.stopHeals(ctx) },
 	})
 	copying.Wait()

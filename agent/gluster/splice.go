@@ -18,7 +18,7 @@ type spliceEvents struct {
 	// accepted is called once the brick has accepted the client, and failed when a direction ends.
 	accepted, failed func()
 	// calls is called before each call about a file. If it returns false, the brick never gets that.
-	calls func() bool
+	calls func(call) bool
 	// refused is called before the client learns that the brick could not store a change. If it returns
 	// false, the client never does.
 	refused func() bool
@@ -37,7 +37,7 @@ func splice(copying *sync.WaitGroup, client, brick io.ReadWriter, locks *linkLoc
 			if c.program == handshakeProgram && c.procedure == procSetVolume {
 				login.Store(int64(c.xid))
 			}
-			if c.program == fileProgram && !on.calls() {
+			if c.program == fileProgram && !on.calls(c) {
 				return false
 			}
 			writes.add(c)

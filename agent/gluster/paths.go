@@ -1,0 +1,66 @@
+package gluster
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// entry is a name in the directory with the id parent.
+type entry struct{ parent, name string }
+
+// pathOf returns a path of the file with an id. Below .glusterfs, a file has a hard link named by its id.
+// A directory has a symbolic link, without attributes, to "../../ab/cd/PARENT-ID/NAME". The kernel would
+// follow only 40 of those.
+func (r *replica) pathOf(id string) (string, error) {
+	var below string
+	for id != rootID {
+		handle := r.handle(id)
+		if _, err := unix.Lgetxattr(handle, "trusted.gfid", nil); err != unix.ENODATA {
+			return handle + below, err
+		}
+		e, err := entryOfDirectory(handle)
+		if err != nil {
+			return "", err
+		}
+		if id, below = e.parent, "/"+e.name+below; len(below) > unix.PathMax {
+			return "", fmt.Errorf("%s: %w", handle, unix.ENAMETOOLONG)
+		}
+	}
+	return r.brick() + below, nil
+}
+
+// entryOf returns one of the names of the file with an id. There is none for the root and for a deleted file. A brick records
+// the names of all files but directories in attributes (posix_set_gfid2path_xattr).
+func (r *replica) entryOf(id string) (e entry, found bool) {
+	if !isID(id) {
+		return entry{}, false
+	}
+	handle, buffer := r.handle(id), make([]byte, 64<<10) // XATTR_LIST_MAX
+	n, _ := unix.Llistxattr(handle, buffer)              // Readlink fails, too
+	for key := range strings.SplitSeq(string(buffer[:max(n, 0)]), "\x00") {
+		if strings.HasPrefix(key, "trusted.gfid2path.") {
+			n, _ := unix.Lgetxattr(handle, key, buffer) // the name may just have been deleted
+			e.parent, e.name, _ = strings.Cut(string(buffer[:max(n, 0)]), "/")
+			return e, isID(e.parent)
+		}
+	}
+	e, err := entryOfDirectory(handle)
+	return e, err == nil
+}
+
+func entryOfDirectory(handle string) (entry, error) {
+	target, err := os.Readlink(handle)
+	e := entry{filepath.Base(filepath.Dir(target)), filepath.Base(target)}
+	if err == nil && !isID(e.parent) {
+		err = fmt.Errorf("%s does not lead to a directory", handle)
+	}
+	return e, err
+}
+
+func (r *replica) handle(id string) string {
+	return filepath.Join(r.brick(), ".glusterfs", id[:2], id[2:4], id)
+}
