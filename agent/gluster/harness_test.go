@@ -185,13 +185,25 @@ func (h *host) dial(ctx context.Context, _, to string, purpose mirror.Purpose) (
 func (c *cluster) cutFrom(from, to *host) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.sever(from, to)
+}
+
+func (c *cluster) sever(from, to *host) {
 	c.cuts[[2]*host{from, to}] = true
 	for _, conn := range c.conns[[2]*host{from, to}] {
 		conn.Close()
 	}
 }
 
-func (c *cluster) cut(a, b *host) { c.cutFrom(a, b); c.cutFrom(b, a) }
+// cut parts a host from others at one moment. Between two cuts it could form a pair, and so make the third host outdated.
+func (c *cluster) cut(h *host, others ...*host) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, other := range others {
+		c.sever(h, other)
+		c.sever(other, h)
+	}
+}
 
 // kill ends all connections of some hosts at one moment, and then their processes.
 func (c *cluster) kill(hosts ...*host) {

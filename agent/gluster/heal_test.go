@@ -28,8 +28,7 @@ func TestHealKeepsAWriteThatItsSourceMisses(t *testing.T) {
 	for at := 0; at <= last; at += piece {
 		c.must(writer.write(c.ctx, file, at, strings.Repeat("old ", piece/4)))
 	}
-	c.cut(z, a)
-	c.cut(z, b)
+	c.cut(z, a, b)
 	c.must(a.client().write(c.ctx, file, 0, "new"))
 	c.must(a.client().write(c.ctx, file, last, "mid"))
 	c.until("a backlog", func() bool { return a.lags(z) })
@@ -79,8 +78,7 @@ func healFromFullBrick(t *testing.T, through, room int) {
 		c.must(writer.write(c.ctx, file, at, strings.Repeat("old ", piece/4)))
 	}
 	c.must(writer.write(c.ctx, file, hole+4096, "old"))
-	c.cut(z, a)
-	c.cut(z, b)
+	c.cut(z, a, b)
 	c.must(a.client().write(c.ctx, file, 0, "new"))
 	c.must(a.client().write(c.ctx, file, hole+4096, "mid"))
 	c.until("a backlog", func() bool { return a.lags(z) })
@@ -117,8 +115,7 @@ func TestBrickThatIsFullOfDeletedFilesHealsUnderWriters(t *testing.T) {
 	c.connected()
 	first, second := a.create("first", ""), b.create("second", "")
 	c.must(a.client().write(c.ctx, a.create("deleted", ""), 0, strings.Repeat("old ", 1<<17)))
-	c.cut(z, a)
-	c.cut(z, b)
+	c.cut(z, a, b)
 	c.until("a cut", func() bool {
 		r := a.replica()
 		return r.holds(func() bool { return r.clients[partOwn].links[2] == nil })

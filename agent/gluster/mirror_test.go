@@ -99,8 +99,7 @@ func TestClientsWaitForAQuorumAndReadNothingOld(t *testing.T) {
 	file, log := a.create("file", "one"), a.create("log", "")
 	z.reads("file", file, "one")
 	stop := c.keepWriting(z.client(), log)
-	c.cut(z, a)
-	c.cut(z, b)
+	c.cut(z, a, b)
 	c.must(a.client().write(c.ctx, file, 0, "two"))
 	c.until("no quorum", func() bool {
 		return a.lags(z) && z.report.Error.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE
@@ -295,8 +294,7 @@ func TestServiceAddress(t *testing.T) {
 	c.until("the list of clients", func() bool { return slices.Contains(a.report.Mirror.Clients, silent.LocalAddr().String()) })
 	c.want.Exports.FormerClients = a.report.Mirror.Clients
 
-	c.cut(a, b)
-	c.cut(a, z)
+	c.cut(a, b, z)
 	c.until("no quorum", func() bool { return !a.report.Writable && isDown() })
 	a.service = nil
 	c.change(2, c.want.Mirror.Slots...)
