@@ -221,6 +221,7 @@ func FuzzRecords(f *testing.F) {
 		}
 		new(heldLocks).newLink("s", 0).called(call{program: fileProgram, procedure: procInodeLock + uint32(len(data)%6), credentials: data, arguments: bytes.Clone(data)})
 		out.Reset()
+		removedName(decodeCall(data))
 		healedName(decodeCall(data))
 		_ = copyRecord(&out, bufio.NewReader(bytes.NewReader(data)), func(record decoder) bool { reopenForWriting(decodeCall(record)); return true })
 		changed := 0

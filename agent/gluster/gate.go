@@ -36,6 +36,7 @@ type client struct {
 	*task
 	links [slots]*link
 	heals bool // it is the healer, or the mount of lookUp, which is treated alike
+	votes bool // it is that mount
 	// starting marks the slots for whose first connection the process still waits before it serves.
 	starting [slots]bool
 	// quorum is the number of bricks below which the process is killed; 0 for the healer.
@@ -160,7 +161,7 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 				slow.Stop()
 				r.update(func() { l.up, c.starting[slot] = ctx.Err() == nil, false })
 			},
-			calls:   func(sent call) bool { return c.heals || r.passCall(ctx, c, sent) },
+			calls:   func(sent call) bool { return r.passCall(ctx, c, slot, sent) },
 			failed:  cancel,
 			refused: func() bool { return c.heals || r.stopHeals(ctx) },
 		})
@@ -173,12 +174,18 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 	copying.Wait()
 }
 
-// passCall returns when a head's call may go to a brick. It returns false if ctx ends first.
-func (r *replica) passCall(ctx context.Context, head *client, sent call) bool {
+// passCall returns when a client's call may go to a brick. It returns false if ctx ends first.
+func (r *replica) passCall(ctx context.Context, c *client, slot int, sent call) bool {
+	if c.votes {
+		r.guardRemoval(ctx, slot, sent)
+	}
+	if c.heals {
+		return true
+	}
 	if e, heals := healedName(sent); heals {
 		r.suspect(e)
 	}
-	return r.await(ctx, func() bool { return r.agree(head.connected) })
+	return r.await(ctx, func() bool { return r.agree(c.connected) })
 }
 
 // lose prepares a client for the end of a link, or for a refusal. It kills a head that would be left without

@@ -2,6 +2,7 @@ package gluster
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"slices"
@@ -74,13 +75,16 @@ func (r *replica) healNames(ctx context.Context) error {
 
 // lookUp is one turn. Its mount reaches the bricks as a healer does, and gives a name the file that most of them have.
 func (r *replica) lookUp(ctx context.Context, index *os.File) error {
-	c := &client{task: r.newTask(ctx, partLookup, netns.Host, nil), heals: true}
+	c := &client{task: r.newTask(ctx, partLookup, netns.Host, nil), heals: true, votes: true}
 	defer r.release(partLookup, c)
 	if err := r.open(partLookup, c); err != nil {
 		return err
 	}
 	volfile := r.mirrorVolfile(c.socket, 2, append(selfHeal(false), "favorite-child-policy majority")...).finish(r.share)
 	return r.withMount(c.ctx, partLookup, volfile, func(root string) error {
+		if !r.awaitFor(ctx, lookUpTurn, func() bool { return r.hasAll(c) }) {
+			return errors.New("a host does not admit healers")
+		}
 		var suspects []entry
 		r.locked(func() { suspects, r.suspects = r.suspects, nil })
 		for _, e := range suspects {
@@ -100,7 +104,7 @@ func (r *replica) lookUpBacklog(ctx context.Context, root string, index *os.File
 		if len(ids) == 0 {
 			return err
 		}
-		if e, found := r.entryOf(ids[0]); found {
+		for _, e := range r.entriesOf(ids[0]) {
 			r.lookUpEntry(root, e)
 		}
 	}
@@ -112,7 +116,7 @@ func (r *replica) lookUpEntry(root string, e entry) {
 	dir, err := r.pathOf(e.parent)
 	path := strings.TrimPrefix(dir, r.brick()) + "/" + e.name
 	if err == nil && resolve(root, path) == unix.EIO {
-		r.log.Warn("the bricks have different files under one name, and no majority yet", "path", path)
+		r.log.Warn("the bricks have different files under one name; this is tried again", "path", path)
 	}
 }
 

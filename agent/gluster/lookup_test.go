@@ -28,6 +28,24 @@ func (i *interruptible) prepare(c *cluster) {
 	}
 }
 
+// withSpare starts a share on three of four hosts.
+func (i *interruptible) withSpare(t *testing.T) (c *cluster, a, b *host) {
+	c = newCluster(t, 4)
+	i.prepare(c)
+	a, b = c.hosts[0], c.hosts[1]
+	c.change(2, a.as(complete), b.as(complete), c.hosts[2].as(complete))
+	c.serving()
+	c.connected()
+	return c, a, b
+}
+
+func (i *interruptible) replaceThird() (next *host) {
+	a, b, next := i.hosts[0], i.hosts[1], i.hosts[3]
+	i.change(2, a.as(complete), b.as(complete), next.as(marking))
+	i.change(2, a.as(complete), b.as(complete), next.as(filling))
+	return next
+}
+
 // interrupt kills a host as soon as a change of a name has reached its own brick. The client does not repeat the change.
 func (i *interruptible) interrupt(h *host, procedure uint32, name string, change func(context.Context)) {
 	exists := func() bool { _, err := os.Lstat(h.mount + "/brick/" + name); return err == nil }
@@ -83,12 +101,7 @@ func TestHealEndsAfterAnInterruptedChange(t *testing.T) {
 // With all bricks present, an interrupted creation leaves no record. It shows only when a brick is replaced.
 func TestNewBrickFillsAfterAnInterruptedCreation(t *testing.T) {
 	var i interruptible
-	c := newCluster(t, 4)
-	i.prepare(c)
-	a, b, old, next := c.hosts[0], c.hosts[1], c.hosts[2], c.hosts[3]
-	c.change(2, a.as(complete), b.as(complete), old.as(complete))
-	c.serving()
-	c.connected()
+	c, a, _ := i.withSpare(t)
 	a.create("whole", "data")
 	mount := a.hard()
 	i.interrupt(a, procCreate, "half", func(ctx context.Context) { _ = mount.Write(ctx, "half", 0, nil) })
@@ -96,9 +109,8 @@ func TestNewBrickFillsAfterAnInterruptedCreation(t *testing.T) {
 	c.serving()
 	c.healed()
 
-	c.change(2, a.as(complete), b.as(complete), next.as(marking))
-	c.must(old.engine.Remove(c.ctx, old.mount))
-	c.change(2, a.as(complete), b.as(complete), next.as(filling))
+	c.kill(c.hosts[2])
+	next := i.replaceThird()
 	c.healed()
 	next.stores("whole", "data")
 }
@@ -146,6 +158,51 @@ func TestFileIsReadableAfterAnInterruptedSave(t *testing.T) {
 				h.stores("draft", "new")
 			}
 		})
+	}
+}
+
+// After the interrupted save, clients go on writing to the old file. Then one of its two bricks is replaced, and the new brick
+// copies the vote of a.
+func TestOutvotedFileKeepsItsWrites(t *testing.T) {
+	var i interruptible
+	c, a, b := i.withSpare(t)
+	a.create("file", "old")
+	a.create("draft", "new")
+	mount := a.hard()
+	i.interrupt(a, procRename, "draft", func(ctx context.Context) { _ = mount.Rename(ctx, "draft", "file") })
+	c.must(b.client().write(c.ctx, b.lookup("file"), 0, "later"))
+	c.kill(c.hosts[2])
+	outvoted := b.mount + "/outvoted"
+	c.must(os.WriteFile(outvoted, nil, 0o600)) // so that no copy can be saved
+	a.start()
+	i.replaceThird()
+	c.until("a refused removal", func() bool {
+		log, _ := os.ReadFile(b.replica().logs + "/lookup.log")
+		return strings.Count(string(log), "expunging file") > 1
+	})
+	b.stores("file", "later")
+
+	c.must(os.Remove(outvoted))
+	c.healed()
+	b.stores("file", "new")
+	saved, _ := os.ReadDir(outvoted)
+	if len(saved) != 1 {
+		t.Fatalf("the saved files are %v", saved)
+	}
+	b.stores("../outvoted/"+saved[0].Name(), "later")
+}
+
+func TestOlderHostAgreesToNoRemoval(t *testing.T) {
+	c, a, _, _ := three(t, func(c *cluster) { c.hosts[1].older = true })
+	a.create("file", "data")
+	for slot, h := range c.hosts {
+		conn, err := a.replica().ask(c.ctx, slot, mayRemove, slot, rootID, "file")
+		if err == nil {
+			conn.Close()
+		}
+		if (err != nil) != h.older {
+			t.Errorf("%s answers %v", h.ip, err)
+		}
 	}
 }
 

@@ -87,5 +87,5 @@ func (r *replica) withMount(ctx context.Context, p part, volfile string, use fun
 			return use(root)
 		}
 	}
-	return t.wait()
+	return fmt.Errorf("mount with glusterfs: %w", t.wait())
 }

@@ -16,7 +16,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// question is asked of a brick's host, about another slot.
+// question is asked of a brick's host.
 type question uint32
 
 const (
@@ -24,6 +24,8 @@ const (
 	goOnWithout question = iota
 	// isHealed asks whether the brick has no backlog for the slot.
 	isHealed
+	// mayRemove asks whether a name may be removed from the brick. Its texts are the fields of an entry.
+	mayRemove
 )
 
 var errOutdated = errors.New("one of them is outdated, and can be healed only beside a third")
@@ -51,8 +53,8 @@ func (r *replica) outdatedSlot() (slot int) {
 }
 
 // ask returns the connection on which the host of a slot has said yes. The question is a ping with arguments. An older host
-// passes that to its brick, whose answer reads as yes.
-func (r *replica) ask(ctx context.Context, slot int, q question, about int) (net.Conn, error) {
+// passes that to its brick, whose answer reads as yes, except for mayRemove: only a host's own answer repeats the question.
+func (r *replica) ask(ctx context.Context, slot int, q question, about int, texts ...string) (net.Conn, error) {
 	var asked string
 	r.locked(func() { asked = r.member(slot) })
 	conn, err := r.dial(ctx, asked, mirror.ForBacklog)
@@ -60,9 +62,13 @@ func (r *replica) ask(ctx context.Context, slot int, q question, about int) (net
 		return nil, fmt.Errorf("replica %s cannot be asked: %w", asked, err)
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	_ = writeRecord(conn, append(emptyCall(dumpProgram, procPing), words(uint32(q), uint32(about))...)) // the read fails, too
+	ping := append(emptyCall(dumpProgram, procPing), words(uint32(q), uint32(about))...)
+	for _, text := range texts {
+		ping = appendOpaque(ping, text)
+	}
+	_ = writeRecord(conn, ping) // the read fails, too
 	record, err := readRecord(conn)
-	if answer, _ := decodeReply(record); err == nil && answer.result == 0 {
+	if answer, _ := decodeReply(record); err == nil && answer.result == 0 && (q != mayRemove || question(answer.errno) == q) {
 		return conn, nil
 	}
 	if _ = conn.Close(); err != nil {
@@ -81,6 +87,11 @@ func (r *replica) answer(ctx context.Context, conn net.Conn) {
 		return
 	case q == isHealed:
 		err = r.checkNoBacklog(ctx, int(about))
+	case q == mayRemove:
+		if err := r.saveOutvoted(ctx, entry{string(c.arguments.opaque()), string(c.arguments.opaque())}); err != nil {
+			r.log.Warn("a name is not repaired, because its file cannot be saved", "err", err)
+			return
+		}
 	default:
 		if err = r.recordOutdated(ctx, int(about)); err == nil {
 			defer r.outdated.release()
@@ -93,7 +104,7 @@ func (r *replica) answer(ctx context.Context, conn net.Conn) {
 		r.log.Warn("it is not known which bricks are up to date", "err", err)
 		return
 	}
-	if writeRecord(conn, words(c.xid, 1, 0, 0, 0, 0, result, 0)) == nil {
+	if writeRecord(conn, words(c.xid, 1, 0, 0, 0, 0, result, uint32(q))) == nil {
 		_, _ = io.Copy(io.Discard, conn) // until the caller ends
 	}
 }

@@ -33,23 +33,26 @@ func (r *replica) pathOf(id string) (string, error) {
 	return r.brick() + below, nil
 }
 
-// entryOf returns one of the names of the file with an id. There is none for the root and for a deleted file. A brick records
+// entriesOf returns the names of the file with an id. There is none for the root and for a deleted file. A brick records
 // the names of all files but directories in attributes (posix_set_gfid2path_xattr).
-func (r *replica) entryOf(id string) (e entry, found bool) {
+func (r *replica) entriesOf(id string) (all []entry) {
 	if !isID(id) {
-		return entry{}, false
+		return nil
 	}
 	handle, buffer := r.handle(id), make([]byte, 64<<10) // XATTR_LIST_MAX
 	n, _ := unix.Llistxattr(handle, buffer)              // Readlink fails, too
 	for key := range strings.SplitSeq(string(buffer[:max(n, 0)]), "\x00") {
 		if strings.HasPrefix(key, "trusted.gfid2path.") {
 			n, _ := unix.Lgetxattr(handle, key, buffer) // the name may just have been deleted
-			e.parent, e.name, _ = strings.Cut(string(buffer[:max(n, 0)]), "/")
-			return e, isID(e.parent)
+			if parent, name, _ := strings.Cut(string(buffer[:max(n, 0)]), "/"); isID(parent) {
+				all = append(all, entry{parent, name})
+			}
 		}
 	}
-	e, err := entryOfDirectory(handle)
-	return e, err == nil
+	if e, err := entryOfDirectory(handle); err == nil && len(all) == 0 {
+		return []entry{e}
+	}
+	return all
 }
 
 func entryOfDirectory(handle string) (entry, error) {

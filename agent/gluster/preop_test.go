@@ -13,8 +13,6 @@ import (
 	"tarn/test/chaos/nfs"
 )
 
-const procUnlink, procRename = 5, 8
-
 // tapped returns a connection to a brick whose calls pass through tap.
 func tapped(brick net.Conn, tap func(call)) net.Conn {
 	near, far := net.Pipe()

@@ -54,6 +54,7 @@ type replica struct {
 	id, share, mountpoint string
 	dir, logs             string // below runRoot, and below the data directory
 	outdated              outdated
+	saving                sync.Mutex // held while saveOutvoted copies
 
 	// These belong to the Engine.
 	stop     context.CancelFunc // nil until run is called

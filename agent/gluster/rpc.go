@@ -18,6 +18,8 @@ const (
 	procFetchSpec   = 1
 
 	fileProgram = 1298437
+	procUnlink  = 5
+	procRename  = 8
 	procOpen    = 11
 	procWrite   = 13
 	// Each of these is followed by its variant for an open file.
