@@ -6,7 +6,6 @@ import (
 	"errors"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -116,22 +115,6 @@ func (l Local) describe(d zfs.Dataset, versions zfs.History) Copy {
 		c.Backup = BackupPath(l.Dir, e.Backup)
 	}
 	return c
-}
-
-// withMoments sets Moment in the copies of one pool. The member that has completed a moment has its mark.
-func withMoments(all []Copy) []Copy {
-	moments := map[string]int64{}
-	for _, c := range all {
-		if at, err := strconv.ParseInt(c.Local(naming.MarkMoment), 10, 64); err == nil && !c.Divergent {
-			moments[c.Group()] = max(moments[c.Group()], at)
-		}
-	}
-	for i, c := range all {
-		if at, ok := moments[c.Group()]; ok && c.Group() != "" && !c.Divergent {
-			all[i].Moment = time.Unix(at, 0)
-		}
-	}
-	return all
 }
 
 // Message returns the copy as the answer to q has it. hold is the hold time.
