@@ -128,7 +128,11 @@ func (l *nestedLife) create() {
 func (l *nestedLife) rename() {
 	from := pick(l.rand, branch(l.now, "t")[1:])
 	to := l.freeName(from)
-	l.s1.until("zfs rename tank/" + from + " tank/" + to)
+	var unmount string // zfs-fuse is busy for a moment after an unmount, and a failed rename mounts again
+	for _, name := range slices.Backward(branch(l.now, from)) {
+		unmount += "zfs unmount tank/" + name + "; "
+	}
+	l.s1.until(unmount + "zfs rename tank/" + from + " tank/" + to)
 	for _, name := range branch(l.now, from) {
 		next := to + strings.TrimPrefix(name, from)
 		l.now[next] = l.now[name]

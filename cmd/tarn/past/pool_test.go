@@ -162,7 +162,8 @@ func TestPreviousVersions(t *testing.T) {
 func TestDestroyedMember(t *testing.T) {
 	p := newPool(t)
 	p.sh(`echo mine >$D/ann/f; zfs snapshot -r $P/home@good; for i in $(seq 100); do ! zfs unmount $P/home/ann || break; done
-		zfs rename $P/home/ann $P/aside; zfs set mountpoint=none $P/aside; mkdir -p $D/ann
+		for i in $(seq 2000); do ! zfs rename $P/home/ann $P/aside || break; done # zfs-fuse is busy for a moment after an unmount
+		zfs set mountpoint=none $P/aside; mkdir -p $D/ann
 		for mark in former=$P/home/ann reason=left_group since=$(date -u -d 1hour +%FT%TZ); do zfs set tarn:$mark $P/aside; done`)
 	to := t.TempDir()
 	for _, c := range []struct{ path, to, file string }{{p.dir, to + "/all", to + "/all/ann/f"}, {p.dir + "/ann/f", to, to + "/f"}, {p.dir, "", p.dir + "/ann/f"}} {
