@@ -29,6 +29,9 @@ func Check(ctx context.Context) error {
 			return fmt.Errorf("needs the program %s: %s", program, install)
 		}
 	}
+	if _, err := exec.LookPath("unshare"); err != nil {
+		return errors.New("needs the program unshare: install util-linux")
+	}
 	debian, _ := filepath.Glob("/usr/lib/*-linux-*/ganesha/libfsalgluster.so") // the patterns are valid
 	others, _ := filepath.Glob("/usr/lib*/ganesha/libfsalgluster.so")
 	if len(debian)+len(others) == 0 {

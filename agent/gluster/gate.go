@@ -177,7 +177,9 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 // passCall returns when a client's call may go to a brick. It returns false if ctx ends first.
 func (r *replica) passCall(ctx context.Context, c *client, slot int, sent call) bool {
 	if c.votes {
-		r.guardRemoval(ctx, slot, sent)
+		r.guardRemoval(ctx, slot, mayRemove, sent)
+	} else if c.heals || sent.isHeal() {
+		r.guardRemoval(ctx, slot, mayHeal, sent)
 	}
 	if c.heals {
 		return true

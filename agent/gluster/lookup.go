@@ -30,8 +30,7 @@ const (
 
 // healedName returns the name that a call locks in order to heal it. The layout is that of gfx_entrylk_req.
 func healedName(c call) (e entry, heals bool) {
-	const selfHeal = -6 // GF_CLIENT_PID_SELF_HEALD
-	if c.procedure != procEntryLock || int32(c.credentials.word()) != selfHeal {
+	if c.procedure != procEntryLock || !c.isHeal() {
 		return entry{}, false
 	}
 	parent, err := uuid.FromBytes(c.arguments.take(16))

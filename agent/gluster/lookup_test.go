@@ -2,12 +2,16 @@ package gluster
 
 import (
 	"context"
+	"errors"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 )
 
@@ -33,6 +37,7 @@ func (i *interruptible) withSpare(t *testing.T) (c *cluster, a, b *host) {
 	c = newCluster(t, 4)
 	i.prepare(c)
 	a, b = c.hosts[0], c.hosts[1]
+	b.limit()
 	c.change(2, a.as(complete), b.as(complete), c.hosts[2].as(complete))
 	c.serving()
 	c.connected()
@@ -164,6 +169,26 @@ func TestFileIsReadableAfterAnInterruptedSave(t *testing.T) {
 // After the interrupted save, clients go on writing to the old file. Then one of its two bricks is replaced, and the new brick
 // copies the vote of a.
 func TestOutvotedFileKeepsItsWrites(t *testing.T) {
+	t.Run("by a lookup", func(t *testing.T) { outvote(t, func(*cluster, *host, *host) {}) })
+	t.Run("by the heal of a full brick", func(t *testing.T) {
+		outvote(t, func(c *cluster, a, b *host) {
+			filler := b.fill()
+			var name string
+			c.until("a missed creation", func() bool { // the brick looks at its space every five seconds
+				name = uuid.NewString()
+				c.must(a.hard().Write(c.ctx, name, 0, nil))
+				_, err := os.Lstat(b.mount + "/brick/" + name)
+				return err != nil
+			})
+			_, _ = reader(c.ctx, b.hard())("file") // it may give EIO
+			c.must(os.Remove(filler))
+			c.until("its heal", func() bool { _, err := os.Lstat(b.mount + "/brick/" + name); return err == nil })
+		})
+	})
+}
+
+// outvote calls meanwhile when b has the only copy of a write, and cannot save it.
+func outvote(t *testing.T, meanwhile func(c *cluster, a, b *host)) {
 	var i interruptible
 	c, a, b := i.withSpare(t)
 	a.create("file", "old")
@@ -180,6 +205,7 @@ func TestOutvotedFileKeepsItsWrites(t *testing.T) {
 		log, _ := os.ReadFile(b.replica().logs + "/lookup.log")
 		return strings.Count(string(log), "expunging file") > 1
 	})
+	meanwhile(c, a, b)
 	b.stores("file", "later")
 
 	c.must(os.Remove(outvoted))
@@ -190,6 +216,46 @@ func TestOutvotedFileKeepsItsWrites(t *testing.T) {
 		t.Fatalf("the saved files are %v", saved)
 	}
 	b.stores("../outvoted/"+saved[0].Name(), "later")
+}
+
+// Only z has recorded that a lacks changes of a file and a directory. Both are deleted while z is away.
+func TestHealSavesDeletedFilesThatAreAhead(t *testing.T) {
+	c, a, _, z := three(t)
+	mount := a.hard()
+	dir, err := a.client().mkdir(c.ctx, a.lookup(""), "dir")
+	c.must(err)
+	for _, name := range []string{"file", "inner", "plain"} {
+		c.must(mount.Write(c.ctx, name, 0, []byte(name)))
+		mount.Forget(c.ctx, name)
+	}
+	_, err = a.client().call(c.ctx, putHandle(a.lookup("")), words(32), putHandle(dir), appendOpaque(appendOpaque(words(29), "inner"), "inner")) // SAVEFH, RENAME
+	c.must(err)
+	c.kill(z)
+	for _, name := range []string{"file", "dir", "dir/inner"} {
+		c.must(unix.Setxattr(z.mount+"/brick/"+name, pendingPrefix+slotName(c.want.GetShareId(), 0), words(0, 1, 0), 0))
+	}
+	c.must(mount.Remove(c.ctx, "file"))
+	_, err = a.client().call(c.ctx, putHandle(dir), appendOpaque(words(28), "inner")) // REMOVE
+	c.must(errors.Join(err, mount.Remove(c.ctx, "dir"), mount.Remove(c.ctx, "plain")))
+	outvoted := z.mount + "/outvoted"
+	c.must(os.WriteFile(outvoted, nil, 0o600))
+	z.start()
+	c.until("a refused removal", func() bool {
+		return slices.ContainsFunc(c.hosts[:2], func(h *host) bool {
+			log, _ := os.ReadFile(h.replica().logs + "/healer.log")
+			return strings.Count(string(log), rootID+"/file (") > 1
+		})
+	})
+	z.stores("file", "file")
+
+	c.must(os.Remove(outvoted))
+	c.healed()
+	c.until("two saved files", func() bool { saved, _ := filepath.Glob(outvoted + "/*Z"); return len(saved) == 2 })
+	for _, h := range c.hosts {
+		if left, _ := filepath.Glob(h.mount + "/brick/[a-z]*"); len(left) > 0 {
+			t.Errorf("%v were deleted", left)
+		}
+	}
 }
 
 func TestOlderHostAgreesToNoRemoval(t *testing.T) {

@@ -26,6 +26,8 @@ const (
 	isHealed
 	// mayRemove asks whether a name may be removed from the brick. Its texts are the fields of an entry.
 	mayRemove
+	// mayHeal is mayRemove for an ordinary heal, which must also work beside an older host.
+	mayHeal
 )
 
 var errOutdated = errors.New("one of them is outdated, and can be healed only beside a third")
@@ -87,15 +89,17 @@ func (r *replica) answer(ctx context.Context, conn net.Conn) {
 		return
 	case q == isHealed:
 		err = r.checkNoBacklog(ctx, int(about))
-	case q == mayRemove:
-		if err := r.saveOutvoted(ctx, entry{string(c.arguments.opaque()), string(c.arguments.opaque())}); err != nil {
+	case q == mayRemove || q == mayHeal:
+		if err := r.saveOutvoted(ctx, q, entry{string(c.arguments.opaque()), string(c.arguments.opaque())}); err != nil {
 			r.log.Warn("a name is not repaired, because its file cannot be saved", "err", err)
 			return
 		}
-	default:
+	case q == goOnWithout:
 		if err = r.recordOutdated(ctx, int(about)); err == nil {
 			defer r.outdated.release()
 		}
+	default: // of a later version
+		return
 	}
 	var result uint32
 	if errors.Is(err, errOutdated) {

@@ -16,49 +16,68 @@ import (
 )
 
 // The vote of a healed or new brick is only a copy of another's. So a file that loses its name to the majority can have the only
-// copy of acknowledged writes. Its host saves such a file before the mount of lookUp may remove it.
+// copy of acknowledged writes. Its host saves such a file before the mount of lookUp or a heal may remove it.
 
-// removedName returns the name that a call unlinks or renames. The layouts are those of gfx_unlink_req and gfx_rename_req.
+// removedName returns the name that a call removes. The layouts are those of gfx_unlink_req, gfx_rmdir_req and gfx_rename_req.
 func removedName(c call) (e entry, removes bool) {
-	if c.procedure != procUnlink && c.procedure != procRename {
-		return entry{}, false
-	}
 	parent, err := uuid.FromBytes(c.arguments.take(16))
-	if c.procedure == procRename {
+	switch c.procedure {
+	case procUnlink:
+	case procRmdir:
+		c.arguments.word() // flags
+	case procRename:
 		c.arguments.take(16) // the new directory
+	default:
+		return entry{}, false
 	}
 	return entry{parent.String(), string(c.arguments.opaque())}, err == nil
 }
 
 // guardRemoval makes a call that removes a name fail, unless the brick's host agrees.
-func (r *replica) guardRemoval(ctx context.Context, slot int, sent call) {
+func (r *replica) guardRemoval(ctx context.Context, slot int, q question, sent call) {
 	e, removes := removedName(sent)
-	if !removes {
+	if !removes || q == mayHeal && sent.procedure == procRename { // a heal puts a file aside, and removes it later
 		return
 	}
-	if conn, err := r.ask(ctx, slot, mayRemove, slot, e.parent, e.name); err == nil {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout) // the client's other calls wait meanwhile
+	defer cancel()
+	if conn, err := r.ask(ctx, slot, q, slot, e.parent, e.name); err == nil {
 		_ = conn.Close() // it has answered
 	} else {
 		copy(sent.arguments, uuid.Max[:]) // no directory has this id
 	}
 }
 
-// saveOutvoted copies a file out of the brick if another brick lacks a change of it. It refuses such a directory.
-func (r *replica) saveOutvoted(ctx context.Context, e entry) error {
+// saveOutvoted copies a file out of the brick if another brick lacks a change of it. A lookup may not remove such a
+// directory. A heal may, or it would never end.
+func (r *replica) saveOutvoted(ctx context.Context, q question, e entry) error {
 	if !isID(e.parent) || strings.Contains(e.name, "/") {
 		return fs.ErrInvalid
 	}
 	dir, err := r.pathOf(e.parent)
 	path := dir + "/" + e.name
-	if err != nil || !r.isAhead(path) {
-		return err
+	var info fs.FileInfo
+	if err == nil {
+		info, err = os.Lstat(path)
 	}
-	info, err := os.Lstat(path)
-	if err == nil && info.IsDir() {
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && q == mayHeal:
+		return nil
+	case err != nil || !r.isAhead(q, path):
+		return err
+	case info.IsDir() && q == mayRemove:
 		return &fs.PathError{Op: "save", Path: path, Err: unix.EISDIR}
-	} else if err != nil || !info.Mode().IsRegular() {
-		return err
 	}
+	return filepath.Walk(path, func(file string, info fs.FileInfo, err error) error {
+		if err != nil || !info.Mode().IsRegular() || !r.isAhead(q, file) {
+			return err
+		}
+		return r.saveCopy(ctx, file, info)
+	})
+}
+
+// saveCopy names the copy after the file's id and time.
+func (r *replica) saveCopy(ctx context.Context, path string, info fs.FileInfo) error {
 	var id uuid.UUID
 	if _, err := unix.Lgetxattr(path, "trusted.gfid", id[:]); err != nil {
 		return err
@@ -66,16 +85,19 @@ func (r *replica) saveOutvoted(ctx context.Context, e entry) error {
 	saved := filepath.Join(r.mountpoint, "outvoted", id.String()+info.ModTime().UTC().Format("-20060102T150405.000000000Z"))
 	r.saving.Lock()
 	defer r.saving.Unlock()
-	if err := copyOnce(ctx, path, saved); err != nil {
+	if err := copyOnce(ctx, path, saved, info.Size()); err != nil {
 		return err
 	}
-	r.log.Warn("an interrupted rename replaces a file with changes that another replica lacks; a copy is saved", "path", path, "copy", saved)
+	r.log.Warn("a heal removes a file with changes that another replica lacks; a copy is saved", "path", path, "copy", saved)
 	return errors.Join(durable.SyncDir(filepath.Dir(saved)), durable.SyncDir(r.mountpoint))
 }
 
-// isAhead reports whether another brick may lack a change of a file.
-func (r *replica) isAhead(path string) bool {
+// isAhead reports whether another brick may lack a change of a file. For an ordinary heal it ignores empty slots.
+func (r *replica) isAhead(q question, path string) bool {
 	for slot := range slots {
+		if q == mayHeal && r.holds(func() bool { return r.state(slot) == empty }) {
+			continue
+		}
 		if counters, err := r.pending(path, slot); err != nil || counters != [3]uint32{} {
 			return true
 		}
@@ -83,10 +105,14 @@ func (r *replica) isAhead(path string) bool {
 	return false
 }
 
-// copyOnce copies a file unless the copy exists: a large one takes longer than the turn that has asked for it.
-func copyOnce(ctx context.Context, from, to string) error {
+// copyOnce copies a file unless the copy exists: a large one takes longer than its caller waits.
+func copyOnce(ctx context.Context, from, to string, size int64) error {
 	if _, err := os.Lstat(to); err == nil {
 		return nil
+	}
+	var space unix.Statfs_t // an attempt would fill the brick, which then misses writes
+	if unix.Statfs(from, &space) == nil && uint64(size) > space.Bavail*uint64(space.Bsize) {
+		return &fs.PathError{Op: "save", Path: from, Err: unix.ENOSPC}
 	}
 	in, err := os.OpenFile(from, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {

@@ -19,6 +19,7 @@ const (
 
 	fileProgram = 1298437
 	procUnlink  = 5
+	procRmdir   = 6
 	procRename  = 8
 	procOpen    = 11
 	procWrite   = 13
@@ -113,6 +114,12 @@ func decodeCall(d decoder) (c call) {
 	_, _ = d.word(), d.opaque() // verifier
 	c.arguments = d
 	return c
+}
+
+// isHeal reports whether GlusterFS makes the call for a heal, and not for a client.
+func (c call) isHeal() bool {
+	const selfHeal = -6 // GF_CLIENT_PID_SELF_HEALD
+	return int32(c.credentials.word()) == selfHeal
 }
 
 // reply is the beginning of a brick's answer. All its procedures return these two values first.
