@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"path"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -110,6 +111,16 @@ func (item *Item) summarize(newest bool) {
 		}
 	}
 	item.Moment = cmp.Or(item.GetMoment(), timestamppb.New(last))
+	item.NoCommonMoment = !newest && item.lacksMoment()
+}
+
+// lacksMoment reports whether several datasets have files, and no moment is recorded for them.
+func (item *Item) lacksMoment() bool {
+	members := item.copies
+	if item.Root().GetLabel().GetTree().GetContainer() {
+		members = members[1:]
+	}
+	return len(members) > 1 && !slices.ContainsFunc(members, func(c *tarnv1.StoredCopy) bool { return c.GetMoment() != nil })
 }
 
 // Command returns the command that begins the recovery, or nil if it has begun. The share of a new item lacks its type.

@@ -157,6 +157,26 @@ var tree = []dataset{
 	{name: "data/home2", states: []int{1}},
 }
 
+func TestPlanTellsOfAGroupWithoutAMoment(t *testing.T) {
+	s := newSite(t)
+	s.disk, s.labelled, s.offsite = tree, true, true
+	for name, c := range map[string]struct {
+		req    *tarnv1.RecoverSharesRequest
+		moment *timestamppb.Timestamp
+		want   bool
+	}{
+		"no moment":        {req: ask("data", 0), want: true},
+		"a moment":         {req: ask("data", 0), moment: hour(9)},
+		"one dataset":      {req: ask("data/home2", 0)},
+		"a requested time": {req: ask("data", 9)},
+	} {
+		s.edit = func(stored *tarnv1.StoredCopy) { stored.Moment = c.moment }
+		if items, _, err := s.plan(c.req); err != nil || len(items) != 1 || items[0].GetNoCommonMoment() != c.want {
+			t.Errorf("%s: %v, %v", name, items, err)
+		}
+	}
+}
+
 func TestPlans(t *testing.T) {
 	s := newSite(t)
 	s.disk = tree

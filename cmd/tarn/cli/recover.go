@@ -268,6 +268,9 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {
 		fmt.Fprintf(w, "  each dataset has its newest state at or before that time; the oldest of those is of %s\n", localText(first))
 	}
+	if s.GetNoCommonMoment() {
+		fmt.Fprintln(w, "  no moment is recorded that all members have. Each goes on from its newest state, so they may not fit together")
+	}
 	if newer := s.GetNewerMembers(); len(newer) > 0 {
 		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", command.SomeOf(newer))
 	}

@@ -3811,9 +3811,11 @@ type RecoveredShare struct {
 	// With a requested time: that of the oldest among the states at which the datasets end.
 	Earliest *timestamppb.Timestamp `protobuf:"bytes,431,opt,name=earliest,proto3" json:"earliest,omitempty"`
 	// The datasets that come back, parents first.
-	Rows          []*RecoveredDataset `protobuf:"bytes,440,rep,name=rows,proto3" json:"rows,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Rows []*RecoveredDataset `protobuf:"bytes,440,rep,name=rows,proto3" json:"rows,omitempty"`
+	// The copy of a group has no moment that all members share, so each goes on from its newest state.
+	NoCommonMoment bool `protobuf:"varint,470,opt,name=no_common_moment,json=noCommonMoment,proto3" json:"no_common_moment,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RecoveredShare) Reset() {
@@ -3963,6 +3965,13 @@ func (x *RecoveredShare) GetRows() []*RecoveredDataset {
 		return x.Rows
 	}
 	return nil
+}
+
+func (x *RecoveredShare) GetNoCommonMoment() bool {
+	if x != nil {
+		return x.NoCommonMoment
+	}
+	return false
 }
 
 // RecoveredDataset is one dataset of a recovery.
@@ -8104,7 +8113,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
-	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xab\x05\n" +
+	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xd6\x05\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -8124,7 +8133,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05waits\x18\x0e \x01(\bR\x05waits\x12B\n" +
 	"\brecorded\x18\xae\x03 \x03(\v2%.tarn.v1.RecoveredShare.RecordedEntryR\brecorded\x127\n" +
 	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x12.\n" +
-	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x1aU\n" +
+	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x12)\n" +
+	"\x10no_common_moment\x18\xd6\x03 \x01(\bR\x0enoCommonMoment\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xd4\x01\n" +
