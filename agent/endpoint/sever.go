@@ -3,6 +3,7 @@ package endpoint
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
 	"path/filepath"
 	"sync"
@@ -29,30 +30,39 @@ type Severer struct {
 // NewSeverer returns a Severer for the agent or helper that uses dataDir. It starts nothing.
 func NewSeverer(dataDir string) *Severer { return &Severer{dataDir: dataDir} }
 
-// Sever disconnects the replica's service address, and then unexports its dataset from every server.
+// Sever disconnects the replica's service address, and unexports its dataset from every server. Disconnecting can take
+// seconds on a busy host, so only the address's own server waits for it.
 func (s *Severer) Sever(ctx context.Context, replica, dataset string) error {
-	service := filepath.Join(DirOf(s.dataDir), addresses, replica)
-	err := namespaceIn(service).Disconnect()
-	var all []*export.Severer
-	if namespaceIn(service).Exists() {
-		all = append(all, export.NewSeverer(service))
+	wanted := func(e export.Export) bool { // an adopted share keeps its original mountpoint
+		return path.Base(e.Mountpoint) == replica || e.Source == dataset
 	}
 	dirs, _ := filepath.Glob(filepath.Join(DirOf(s.dataDir), servers, "*")) // the pattern is valid
-	for _, dir := range append(dirs, s.dataDir) {
+	dirs = append(dirs, s.dataDir)
+	results := make(chan error, len(dirs))
+	for _, dir := range dirs {
 		server, _ := s.shared.LoadOrStore(dir, export.NewSeverer(dir))
-		all = append(all, server.(*export.Severer))
+		go func() { results <- server.(*export.Severer).Sever(ctx, wanted) }()
 	}
-	results := make(chan error, len(all))
-	for _, server := range all {
-		go func() {
-			results <- server.Sever(ctx, func(e export.Export) bool {
-				// An adopted share keeps its original mountpoint.
-				return path.Base(e.Mountpoint) == replica || e.Source == dataset
-			})
-		}()
+	service := filepath.Join(DirOf(s.dataDir), addresses, replica)
+	err := disconnectInTime(ctx, service)
+	if namespaceIn(service).Exists() {
+		err = errors.Join(err, export.NewSeverer(service).Sever(ctx, wanted))
 	}
-	for range all {
+	for range dirs {
 		err = errors.Join(err, <-results)
 	}
 	return err
+}
+
+// disconnectInTime returns when ctx ends at the latest. If the address is disconnected after its lease has returned,
+// Host.Renew finds it broken.
+func disconnectInTime(ctx context.Context, service string) error {
+	done := make(chan error, 1)
+	go func() { done <- namespaceIn(service).Disconnect() }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("disconnect the service address: %w", ctx.Err())
+	}
 }

@@ -167,6 +167,31 @@ func (r record) sever(ctx context.Context, mountpoints []string) error {
 	return fmt.Errorf("this build does not know export server %q", r.Server)
 }
 
+// revoke takes exports of the kernel's servers out of force, without a command and without waiting. It reports no errors,
+// because a complete attempt has to follow.
+func (r record) revoke(exports []Export) {
+	var grant func(Export) string
+	var flush func() error
+	switch r.Server {
+	case serverKernel:
+		k := &Kernel{config: r.Kernel.defaults()}
+		grant = func(e Export) string { return k.permitPath(e.Mountpoint) }
+		flush = func() error { return k.flushCaches(cacheHandles, cacheExports) }
+	case serverNfsd:
+		exports = slices.DeleteFunc(exports, func(e Export) bool { return e.Member }) // they end with their group's root
+		grant, flush = r.Nfsd.marker, r.Nfsd.flush
+	default:
+		return
+	}
+	revoked := false
+	for _, e := range exports {
+		revoked = os.Remove(grant(e)) == nil || revoked
+	}
+	if revoked {
+		go flush()
+	}
+}
+
 func (r record) exports() ([]Export, error) {
 	if r.Table == "" {
 		return nil, nil

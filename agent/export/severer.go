@@ -24,7 +24,7 @@ var (
 
 // Severer batches concurrent calls of Sever, because the server handles commands one at a time. A
 // caller waits for the batch's command, but never for the file system of another caller, and only
-// until its context ends. No work is started for a caller whose deadline has passed. Severer is safe
+// until its context ends. No command is started for a caller whose deadline has passed. Severer is safe
 // for concurrent use.
 type Severer struct {
 	dir string
@@ -41,6 +41,12 @@ type severance struct {
 	wanted      func(Export) bool
 	mountpoints []string   // of the exports that wanted selected
 	done        chan error // buffered, so that the sender never blocks
+}
+
+// isLate reports whether too little time is left for a command.
+func (wish *severance) isLate() bool {
+	deadline, bounded := wish.ctx.Deadline()
+	return bounded && time.Until(deadline) < severRoom
 }
 
 // NewSeverer returns a Severer that uses the record that Remember left in dir. It starts nothing.
@@ -63,7 +69,33 @@ func (s *Severer) Sever(ctx context.Context, wanted func(Export) bool) error {
 	case err := <-wish.done:
 		return err
 	case <-ctx.Done():
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.endLate()
 		return fmt.Errorf("take clients away: %w", ctx.Err())
+	}
+}
+
+// endLate fails the waiting requests that are late, but first revokes their exports: the kernel would go on serving a
+// dataset that is unmounted while in use. The caller holds s.mu, so that nothing is revoked after Sever has returned.
+func (s *Severer) endLate() {
+	var late, others []*severance
+	for _, wish := range s.waiting {
+		if wish.isLate() {
+			late = append(late, wish)
+		} else {
+			others = append(others, wish)
+		}
+	}
+	if s.waiting = others; len(late) == 0 {
+		return
+	}
+	r, exports, err := s.loadExports()
+	r.revoke(slices.DeleteFunc(exports, func(e Export) bool {
+		return !slices.ContainsFunc(late, func(wish *severance) bool { return wish.wanted(e) })
+	}))
+	for _, wish := range late {
+		wish.done <- errors.Join(errServerBusy, err)
 	}
 }
 
@@ -72,6 +104,7 @@ func (s *Severer) serve() {
 	for {
 		<-time.After(severGather)
 		s.mu.Lock()
+		s.endLate()
 		batch := s.waiting
 		s.waiting = nil
 		s.going = len(batch) > 0
@@ -83,20 +116,13 @@ func (s *Severer) serve() {
 	}
 }
 
-// runBatch severs the exports of all requests that have enough time left, within the earliest of their
-// deadlines. The other requests fail with errServerBusy.
+// runBatch severs the exports of all requests, within the earliest of their deadlines.
 func (s *Severer) runBatch(batch []*severance) {
 	r, exports, err := s.loadExports()
 	until := time.Now().Add(severPatience)
 	var all []string
-	var begun []*severance
 	for _, wish := range batch {
-		deadline, bounded := wish.ctx.Deadline()
-		if bounded && time.Until(deadline) < severRoom {
-			wish.done <- errServerBusy
-			continue
-		}
-		if bounded && deadline.Before(until) {
+		if deadline, bounded := wish.ctx.Deadline(); bounded && deadline.Before(until) {
 			until = deadline
 		}
 		for _, e := range exports {
@@ -104,12 +130,12 @@ func (s *Severer) runBatch(batch []*severance) {
 				wish.mountpoints = append(wish.mountpoints, e.Mountpoint)
 			}
 		}
-		all, begun = append(all, wish.mountpoints...), append(begun, wish)
+		all = append(all, wish.mountpoints...)
 	}
 	slices.Sort(all)
 	ctx, cancel := context.WithDeadline(context.Background(), until)
 	end := s.begin(ctx, cancel, r, slices.Compact(all))
-	for _, wish := range begun {
+	for _, wish := range batch {
 		go func() {
 			errs := []error{err}
 			for _, m := range wish.mountpoints {

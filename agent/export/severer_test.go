@@ -104,6 +104,30 @@ func TestServerThatHoldsUpAll(t *testing.T) {
 	}
 }
 
+// On an overloaded host, each attempt of the dead-man can be too late for a command.
+func TestLateRequestStillSuspends(t *testing.T) {
+	dir := severedHost(t, 2, "touch ran\n")
+	k := Kernel{config: KernelConfig{Permits: dir + "/permits", Caches: dir + "/caches"}}
+	flush := filepath.Join(k.config.Caches, cacheExports, "flush")
+	err := errors.Join(k.permit(Export{Mountpoint: "/p/0"}), k.permit(Export{Mountpoint: "/p/1"}),
+		os.MkdirAll(filepath.Dir(flush), 0o700), os.WriteFile(flush, nil, 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := severAll(dir, 1, 0)[0]; err == nil || k.permitted("/p/0") {
+		t.Errorf("a request without time has succeeded, or has left the permit: %v", err)
+	}
+	until(t, 20*time.Second, func() error {
+		if flushed, _ := os.ReadFile(flush); len(flushed) == 0 {
+			return errors.New("the kernel still has the export")
+		}
+		return nil
+	})
+	if _, err := os.Stat(dir + "/ran"); err == nil || !k.permitted("/p/1") {
+		t.Error("exportfs has run, or another export is suspended")
+	}
+}
+
 // TestSeveringTakesNoMoreThanItFits: a command line is bounded.
 func TestSeveringTakesNoMoreThanItFits(t *testing.T) {
 	dir := severedHost(t, 0, "echo $# >>calls\n")

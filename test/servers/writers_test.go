@@ -79,7 +79,8 @@ func (w *writers) goOn(patterns ...string) {
 // wait fails unless the writers whose names match a pattern finish no round for ten seconds.
 func (w *writers) wait(patterns ...string) {
 	w.t.Helper()
-	w.sh(client, fmt.Sprintf(`cd /run/writers; sleep 3; before=$(wc -l %[1]s); sleep 10; diff <(echo "$before") <(wc -l %[1]s)`, strings.Join(patterns, " ")))
+	w.sh(client, fmt.Sprintf(`cd /run/writers; sleep 3; before=$(wc -l %[1]s); sleep 10; diff <(echo "$before") <(wc -l %[1]s) ||
+		{ grep . %[1]s | sort | uniq -c; exit 1; }`, strings.Join(patterns, " ")))
 }
 
 // end stops the writers after they have gone on. It fails if one has seen an error, or if on lacks a line that one
