@@ -61,7 +61,7 @@ func (r *replica) saveOutvoted(ctx context.Context, q question, e entry) error {
 		info, err = os.Lstat(path)
 	}
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && q == mayHeal:
+	case q == mayHeal && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENAMETOOLONG)): // a refusal would last
 		return nil
 	case err != nil || !r.isAhead(q, path):
 		return err
