@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"path"
 	"strings"
@@ -75,8 +74,6 @@ func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
 	}
 	severed := sever(clients, replica, t.Dataset)
 	others.Wait()
-	// The dead-man takes fs.ErrNotExist for a success, so it must not hide a failure to fence the dataset.
-	severed, killed = zfs.Ignore(severed, fs.ErrNotExist), zfs.Ignore(killed, fs.ErrNotExist)
 	if t.Dataset = current; current == "" {
 		return errors.Join(severed, killed)
 	}
