@@ -1,6 +1,7 @@
 package export
 
 import (
+	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -24,6 +25,22 @@ func mustSever(t *testing.T, dir, mountpoint string) {
 		}
 	}
 	t.Logf("severed twice in %s", time.Since(begun))
+}
+
+func TestSeverFailsWithoutItsCommandOrBus(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/etab", []byte("/p/a\t127.0.0.1(rw)\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range []record{
+		{Server: serverGanesha, Ganesha: &ganeshaPlace{Exports: dir, Bus: "unix:path=" + dir + "/missing"}},
+		{Server: serverKernel, Kernel: &KernelConfig{Command: []string{dir + "/missing"}, Etab: dir + "/etab", Dir: dir, Permits: dir, Proc: dir, Caches: dir}},
+	} {
+		err := r.sever(t.Context(), []string{"/p/a"})
+		if err == nil || !strings.Contains(err.Error(), "/missing") || errors.Is(err, os.ErrNotExist) {
+			t.Errorf("%s: the dead-man would not retry after %v", r.Server, err)
+		}
+	}
 }
 
 func TestSeverWithoutAgent(t *testing.T) {
