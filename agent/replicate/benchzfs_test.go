@@ -206,6 +206,7 @@ func BenchmarkZFSRound(b *testing.B) {
 			p.check(b)
 		}
 	}
+	b.Logf("each round: floor %v, tarn %v", took["floor"], took["tarn"])
 	for name, list := range took {
 		b.ReportMetric(median(list).Seconds()*1000, name+"-ms")
 		b.ReportMetric(median(list).Seconds()/median(took["floor"]).Seconds(), name+"-x-floor")
