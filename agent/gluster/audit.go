@@ -199,7 +199,11 @@ func (r *replica) count(id string, open []int, files *[slots]int64) {
 // pending returns how many changes of a file's data, metadata and entries a slot has missed.
 func (r *replica) pending(path string, slot int) ([3]uint32, error) {
 	value := make(decoder, 12)
-	if _, err := unix.Lgetxattr(path, pendingPrefix+slotName(r.share, slot), value); err != nil && err != unix.ENODATA {
+	err := r.reach(path, func(short string) error {
+		_, err := unix.Lgetxattr(short, pendingPrefix+slotName(r.share, slot), value)
+		return err
+	})
+	if err != nil && err != unix.ENODATA {
 		return [3]uint32{}, err
 	}
 	return [3]uint32{value.word(), value.word(), value.word()}, nil

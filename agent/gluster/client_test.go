@@ -94,6 +94,16 @@ func (c *nfsClient) mkdir(ctx context.Context, parent, name string) (string, err
 	return string(reply.opaque()), err
 }
 
+func (c *nfsClient) rename(ctx context.Context, dir, name, newDir, newName string) error {
+	_, err := c.call(ctx, putHandle(dir), words(32), putHandle(newDir), appendOpaque(appendOpaque(words(29), name), newName)) // SAVEFH, RENAME
+	return err
+}
+
+func (c *nfsClient) remove(ctx context.Context, dir, name string) error {
+	_, err := c.call(ctx, putHandle(dir), appendOpaque(words(28), name))
+	return err
+}
+
 // write writes to stable storage.
 func (c *nfsClient) write(ctx context.Context, handle string, offset int, data string) error {
 	_, err := c.call(ctx, putHandle(handle), appendOpaque(words(38, 0, 0, 0, 0, 0, uint32(offset), 2), data))

@@ -119,20 +119,12 @@ func (r *replica) lookUpEntry(root string, e entry) {
 	}
 }
 
-// resolve looks up each part of a path below root, and follows no symbolic link. It does not stat the file, because the
-// mount would then choose among differing contents, too (afr_txn_refresh_done).
+// resolve looks up a path below root. It does not stat the file, because the mount would then choose among differing
+// contents, too (afr_txn_refresh_done).
 func resolve(root, path string) error {
-	const flags = unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC
-	fd, err := unix.Open(root, flags, 0)
+	fd, err := openBelow(root, path)
 	if err != nil {
 		return err
-	}
-	for name := range strings.SplitSeq(strings.TrimPrefix(path, "/"), "/") {
-		next, err := unix.Openat(fd, name, flags, 0)
-		if _ = unix.Close(fd); err != nil {
-			return err
-		}
-		fd = next
 	}
 	return unix.Close(fd)
 }

@@ -228,15 +228,11 @@ func TestHealSavesDeletedFilesThatAreAhead(t *testing.T) {
 		c.must(mount.Write(c.ctx, name, 0, []byte(name)))
 		mount.Forget(c.ctx, name)
 	}
-	_, err = a.client().call(c.ctx, putHandle(a.lookup("")), words(32), putHandle(dir), appendOpaque(appendOpaque(words(29), "inner"), "inner")) // SAVEFH, RENAME
-	c.must(err)
+	c.must(a.client().rename(c.ctx, a.lookup(""), "inner", dir, "inner"))
 	c.kill(z)
-	for _, name := range []string{"file", "dir", "dir/inner"} {
-		c.must(unix.Setxattr(z.mount+"/brick/"+name, pendingPrefix+slotName(c.want.GetShareId(), 0), words(0, 1, 0), 0))
-	}
+	z.markAhead("file", "dir", "dir/inner")
 	c.must(mount.Remove(c.ctx, "file"))
-	_, err = a.client().call(c.ctx, putHandle(dir), appendOpaque(words(28), "inner")) // REMOVE
-	c.must(errors.Join(err, mount.Remove(c.ctx, "dir"), mount.Remove(c.ctx, "plain")))
+	c.must(errors.Join(a.client().remove(c.ctx, dir, "inner"), mount.Remove(c.ctx, "dir"), mount.Remove(c.ctx, "plain")))
 	outvoted := z.mount + "/outvoted"
 	c.must(os.WriteFile(outvoted, nil, 0o600))
 	z.start()
@@ -255,6 +251,47 @@ func TestHealSavesDeletedFilesThatAreAhead(t *testing.T) {
 		if left, _ := filepath.Glob(h.mount + "/brick/[a-z]*"); len(left) > 0 {
 			t.Errorf("%v were deleted", left)
 		}
+	}
+}
+
+// GlusterFS uses no path beyond PATH_MAX, but renames can make one. While z is away, a client undoes them and deletes the tree.
+func TestHealSavesFilesBeyondTheLongestPath(t *testing.T) {
+	const depth = 17
+	c, a, _, z := three(t)
+	client, long := a.client(), strings.Repeat("d", 254)
+	dirs := []string{a.lookup("")}
+	for i := range depth {
+		dir, err := client.mkdir(c.ctx, dirs[i], "d")
+		c.must(err)
+		dirs = append(dirs, dir)
+	}
+	a.create("file", "data")
+	c.must(client.rename(c.ctx, dirs[0], "file", dirs[depth], "d"))
+	for _, dir := range slices.Backward(dirs[:depth]) {
+		c.must(client.rename(c.ctx, dir, "d", dir, long))
+	}
+	c.kill(z)
+	z.markAhead(long, strings.Repeat(long+"/", depth)+"d")
+	for _, dir := range dirs[:depth] {
+		c.must(client.rename(c.ctx, dir, long, dir, "d"))
+	}
+	for _, dir := range slices.Backward(dirs) {
+		c.must(client.remove(c.ctx, dir, "d"))
+	}
+	z.start()
+	c.healed()
+	var saved []string
+	c.until("a saved file", func() bool { saved, _ = filepath.Glob(z.mount + "/outvoted/*Z"); return len(saved) == 1 })
+	z.stores("../outvoted/"+filepath.Base(saved[0]), "data")
+}
+
+// markAhead records on a brick that the first slot lacks a change of some files.
+func (h *host) markAhead(names ...string) {
+	for _, name := range names {
+		f, err := os.OpenInRoot(h.mount+"/brick", name)
+		h.c.must(err)
+		err = unix.Fsetxattr(int(f.Fd()), pendingPrefix+slotName(h.c.want.GetShareId(), 0), words(0, 1, 0), 0)
+		h.c.must(errors.Join(err, f.Close()))
 	}
 }
 

@@ -58,34 +58,50 @@ func (r *replica) saveOutvoted(ctx context.Context, q question, e entry) error {
 	path := dir + "/" + e.name
 	var info fs.FileInfo
 	if err == nil {
-		info, err = os.Lstat(path)
+		err = r.reach(path, func(short string) (err error) { info, err = os.Lstat(short); return err })
 	}
 	switch {
-	case q == mayHeal && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENAMETOOLONG)): // a refusal would last
+	case q == mayHeal && errors.Is(err, fs.ErrNotExist): // a refusal would last
 		return nil
 	case err != nil || !r.isAhead(q, path):
 		return err
 	case info.IsDir() && q == mayRemove:
 		return &fs.PathError{Op: "save", Path: path, Err: unix.EISDIR}
 	}
-	return filepath.Walk(path, func(file string, info fs.FileInfo, err error) error {
-		if err != nil || !info.Mode().IsRegular() || !r.isAhead(q, file) {
+	return r.saveTree(ctx, q, path, info.Mode())
+}
+
+// saveTree saves the regular files at and below path that are ahead.
+func (r *replica) saveTree(ctx context.Context, q question, path string, mode fs.FileMode) (err error) {
+	var entries []fs.DirEntry
+	switch {
+	case mode.IsDir():
+		err = r.reach(path, func(short string) (err error) { entries, err = os.ReadDir(short); return err })
+	case mode.IsRegular() && r.isAhead(q, path):
+		err = r.reach(path, func(short string) error { return r.saveCopy(ctx, path, short) })
+	}
+	for _, e := range entries {
+		if err := r.saveTree(ctx, q, path+"/"+e.Name(), e.Type()); err != nil {
 			return err
 		}
-		return r.saveCopy(ctx, file, info)
-	})
+	}
+	return err
 }
 
 // saveCopy names the copy after the file's id and time.
-func (r *replica) saveCopy(ctx context.Context, path string, info fs.FileInfo) error {
+func (r *replica) saveCopy(ctx context.Context, path, short string) error {
+	info, err := os.Lstat(short)
+	if err != nil {
+		return err
+	}
 	var id uuid.UUID
-	if _, err := unix.Lgetxattr(path, "trusted.gfid", id[:]); err != nil {
+	if _, err := unix.Lgetxattr(short, "trusted.gfid", id[:]); err != nil {
 		return err
 	}
 	saved := filepath.Join(r.mountpoint, "outvoted", id.String()+info.ModTime().UTC().Format("-20060102T150405.000000000Z"))
 	r.saving.Lock()
 	defer r.saving.Unlock()
-	if err := copyOnce(ctx, path, saved, info.Size()); err != nil {
+	if err := copyOnce(ctx, short, saved, info.Size()); err != nil {
 		return err
 	}
 	r.log.Warn("a heal removes a file with changes that another replica lacks; a copy is saved", "path", path, "copy", saved)

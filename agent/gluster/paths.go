@@ -14,9 +14,10 @@ type entry struct{ parent, name string }
 
 // pathOf returns a path of the file with an id. Below .glusterfs, a file has a hard link named by its id.
 // A directory has a symbolic link, without attributes, to "../../ab/cd/PARENT-ID/NAME". The kernel would
-// follow only 40 of those.
+// follow only 40 of those. The path may be too long for a system call: see reach.
 func (r *replica) pathOf(id string) (string, error) {
 	var below string
+	seen := map[string]bool{}
 	for id != rootID {
 		handle := r.handle(id)
 		if _, err := unix.Lgetxattr(handle, "trusted.gfid", nil); err != unix.ENODATA {
@@ -26,11 +27,42 @@ func (r *replica) pathOf(id string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if id, below = e.parent, "/"+e.name+below; len(below) > unix.PathMax {
-			return "", fmt.Errorf("%s: %w", handle, unix.ENAMETOOLONG)
+		seen[id] = true
+		if id, below = e.parent, "/"+e.name+below; seen[id] {
+			return "", fmt.Errorf("%s: %w", handle, unix.ELOOP)
 		}
 	}
 	return r.brick() + below, nil
+}
+
+// reach calls use with a path of the same file of the brick that is short enough for a system call. Clients can nest
+// directories beyond PATH_MAX.
+func (r *replica) reach(path string, use func(short string) error) error {
+	if len(path) < unix.PathMax {
+		return use(path)
+	}
+	dir, err := openBelow(r.brick(), filepath.Dir(strings.TrimPrefix(path, r.brick())))
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir)
+	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir, filepath.Base(path)))
+}
+
+// openBelow looks up each part of a path below root, and follows no symbolic link.
+func openBelow(root, path string) (fd int, err error) {
+	const flags = unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	if fd, err = unix.Open(root, flags, 0); err != nil {
+		return -1, err
+	}
+	for name := range strings.SplitSeq(strings.TrimPrefix(path, "/"), "/") {
+		next, err := unix.Openat(fd, name, flags, 0)
+		if _ = unix.Close(fd); err != nil {
+			return -1, err
+		}
+		fd = next
+	}
+	return fd, nil
 }
 
 // entriesOf returns the names of the file with an id. There is none for the root and for a deleted file. A brick records
