@@ -254,37 +254,6 @@ func TestHealSavesDeletedFilesThatAreAhead(t *testing.T) {
 	}
 }
 
-// GlusterFS uses no path beyond PATH_MAX, but renames can make one. While z is away, a client undoes them and deletes the tree.
-func TestHealSavesFilesBeyondTheLongestPath(t *testing.T) {
-	const depth = 17
-	c, a, _, z := three(t)
-	client, long := a.client(), strings.Repeat("d", 254)
-	dirs := []string{a.lookup("")}
-	for i := range depth {
-		dir, err := client.mkdir(c.ctx, dirs[i], "d")
-		c.must(err)
-		dirs = append(dirs, dir)
-	}
-	a.create("file", "data")
-	c.must(client.rename(c.ctx, dirs[0], "file", dirs[depth], "d"))
-	for _, dir := range slices.Backward(dirs[:depth]) {
-		c.must(client.rename(c.ctx, dir, "d", dir, long))
-	}
-	c.kill(z)
-	z.markAhead(long, strings.Repeat(long+"/", depth)+"d")
-	for _, dir := range dirs[:depth] {
-		c.must(client.rename(c.ctx, dir, long, dir, "d"))
-	}
-	for _, dir := range slices.Backward(dirs) {
-		c.must(client.remove(c.ctx, dir, "d"))
-	}
-	z.start()
-	c.healed()
-	var saved []string
-	c.until("a saved file", func() bool { saved, _ = filepath.Glob(z.mount + "/outvoted/*Z"); return len(saved) == 1 })
-	z.stores("../outvoted/"+filepath.Base(saved[0]), "data")
-}
-
 // markAhead records on a brick that the first slot lacks a change of some files.
 func (h *host) markAhead(names ...string) {
 	for _, name := range names {

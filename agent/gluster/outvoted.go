@@ -39,17 +39,14 @@ func (r *replica) guardRemoval(ctx context.Context, slot int, q question, sent c
 	if !removes || q == mayHeal && sent.procedure == procRename { // a heal puts a file aside, and removes it later
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout) // the client's other calls wait meanwhile
-	defer cancel()
-	if conn, err := r.ask(ctx, slot, q, slot, e.parent, e.name); err == nil {
-		_ = conn.Close() // it has answered
-	} else {
+	if !r.permits(ctx, slot, q, e.parent, e.name) {
 		copy(sent.arguments, uuid.Max[:]) // no directory has this id
 	}
 }
 
 // saveOutvoted copies a file out of the brick if another brick lacks a change of it. A lookup may not remove such a
-// directory. A heal may, or it would never end.
+// directory. A heal may, or it would never end. Only an empty directory can lose its name, so one with outvoted files is
+// ahead itself. A file that cannot be examined is not removed.
 func (r *replica) saveOutvoted(ctx context.Context, q question, e entry) error {
 	if !isID(e.parent) || strings.Contains(e.name, "/") {
 		return fs.ErrInvalid
@@ -76,7 +73,7 @@ func (r *replica) saveTree(ctx context.Context, q question, path string, mode fs
 	var entries []fs.DirEntry
 	switch {
 	case mode.IsDir():
-		err = r.reach(path, func(short string) (err error) { entries, err = os.ReadDir(short); return err })
+		entries, err = r.readDir(path)
 	case mode.IsRegular() && r.isAhead(q, path):
 		err = r.reach(path, func(short string) error { return r.saveCopy(ctx, path, short) })
 	}
