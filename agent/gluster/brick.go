@@ -48,6 +48,7 @@ func (r *replica) runBrick(ctx context.Context) error {
 	ctx, cancel := r.while(ctx, inUse)
 	defer cancel()
 	t := r.newTask(ctx, partBrick, netns.Host, nil)
+	t.dir = r.brick() // it uses a relative path if the absolute one is too long (MAKE_REAL_PATH)
 	defer r.update(func() { r.barrier = "" })
 	defer t.close()
 	source := newResponder(r.share, r.brickVolfile(false))
@@ -57,7 +58,7 @@ func (r *replica) runBrick(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = t.spawn(nil, "glusterfsd", "-N", "-s", t.path+"-volfile", "--volfile-server-transport", "unix", "--volfile-id", source.name, "-l", t.log, "-L", "WARNING")
+	pid, err := t.start(nil, "glusterfsd", "-N", "-s", t.path+"-volfile", "--volfile-server-transport", "unix", "--volfile-id", source.name, "-l", t.log, "-L", "WARNING")
 	if err != nil {
 		return err
 	}
@@ -65,6 +66,7 @@ func (r *replica) runBrick(ctx context.Context) error {
 		t.end(fmt.Errorf("the brick does not answer: see %s", t.log))
 		return t.wait()
 	}
+	_ = unix.Prlimit(pid, unix.RLIMIT_CORE, &unix.Rlimit{}, nil) // it has raised the limit, and a core file would land in the share
 	r.setFailure(partBrick, nil)
 	t.end(r.followBarrier(t.ctx, source))
 	return t.wait()

@@ -180,7 +180,6 @@ func (r *replica) passCall(ctx context.Context, c *client, slot int, sent call) 
 		r.guardRemoval(ctx, slot, mayRemove, sent)
 	} else if c.heals || sent.isHeal() {
 		r.guardRemoval(ctx, slot, mayHeal, sent)
-		r.guardListing(ctx, slot, sent)
 	}
 	if c.heals {
 		return true

@@ -28,8 +28,6 @@ const (
 	mayRemove
 	// mayHeal is mayRemove for an ordinary heal, which must also work beside an older host.
 	mayHeal
-	// mayList asks whether the brick can look up all entries of a directory. Its text is the directory's id.
-	mayList
 )
 
 var errOutdated = errors.New("one of them is outdated, and can be healed only beside a third")
@@ -81,17 +79,6 @@ func (r *replica) ask(ctx context.Context, slot int, q question, about int, text
 	return nil, errOutdated
 }
 
-// permits asks the host of a slot about a client's call to its brick.
-func (r *replica) permits(ctx context.Context, slot int, q question, texts ...string) bool {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout) // the client's other calls wait meanwhile
-	defer cancel()
-	conn, err := r.ask(ctx, slot, q, slot, texts...)
-	if err == nil {
-		_ = conn.Close() // it has answered
-	}
-	return err == nil
-}
-
 // answer serves one question.
 func (r *replica) answer(ctx context.Context, conn net.Conn) {
 	record, err := readRecord(conn)
@@ -105,11 +92,6 @@ func (r *replica) answer(ctx context.Context, conn net.Conn) {
 	case q == mayRemove || q == mayHeal:
 		if err := r.saveOutvoted(ctx, q, entry{string(c.arguments.opaque()), string(c.arguments.opaque())}); err != nil {
 			r.log.Warn("a name is not repaired, because its file cannot be saved", "err", err)
-			return
-		}
-	case q == mayList:
-		if err := r.checkLengths(string(c.arguments.opaque())); err != nil {
-			r.log.Warn("a directory is not healed; if a path is too long, give a directory above it a shorter name", "err", err)
 			return
 		}
 	case q == goOnWithout:

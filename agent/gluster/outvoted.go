@@ -39,7 +39,11 @@ func (r *replica) guardRemoval(ctx context.Context, slot int, q question, sent c
 	if !removes || q == mayHeal && sent.procedure == procRename { // a heal puts a file aside, and removes it later
 		return
 	}
-	if !r.permits(ctx, slot, q, e.parent, e.name) {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout) // the client's other calls wait meanwhile
+	defer cancel()
+	if conn, err := r.ask(ctx, slot, q, slot, e.parent, e.name); err == nil {
+		_ = conn.Close() // it has answered
+	} else {
 		copy(sent.arguments, uuid.Max[:]) // no directory has this id
 	}
 }
@@ -73,7 +77,7 @@ func (r *replica) saveTree(ctx context.Context, q question, path string, mode fs
 	var entries []fs.DirEntry
 	switch {
 	case mode.IsDir():
-		entries, err = r.readDir(path)
+		err = r.reach(path, func(short string) (err error) { entries, err = os.ReadDir(short); return err })
 	case mode.IsRegular() && r.isAhead(q, path):
 		err = r.reach(path, func(short string) error { return r.saveCopy(ctx, path, short) })
 	}

@@ -35,6 +35,20 @@ func (r *replica) pathOf(id string) (string, error) {
 	return r.brick() + below, nil
 }
 
+// reach calls use with a path of the same file of the brick that is short enough for a system call. Renames can make a path
+// longer than PATH_MAX.
+func (r *replica) reach(path string, use func(short string) error) error {
+	if len(path) < unix.PathMax {
+		return use(path)
+	}
+	dir, err := openBelow(r.brick(), filepath.Dir(strings.TrimPrefix(path, r.brick())))
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir)
+	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir, filepath.Base(path)))
+}
+
 // openBelow looks up each part of a path below root, and follows no symbolic link.
 func openBelow(root, path string) (fd int, err error) {
 	const flags = unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC

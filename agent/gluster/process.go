@@ -33,6 +33,7 @@ type task struct {
 
 	path string // the beginning of the paths of its sockets and PID files
 	log  string
+	dir  string // the working directory of its processes
 	in   netns.Namespace
 	last func() // if set, is called before the processes are killed
 
@@ -42,7 +43,7 @@ type task struct {
 
 // newTask returns a task that ends with ctx. The caller must close it.
 func (r *replica) newTask(ctx context.Context, p part, in netns.Namespace, last func()) *task {
-	t := &task{path: filepath.Join(r.dir, p.String()), log: filepath.Join(r.logs, p.String()+".log"), in: in, last: last}
+	t := &task{path: filepath.Join(r.dir, p.String()), log: filepath.Join(r.logs, p.String()+".log"), dir: "/", in: in, last: last}
 	t.ctx, t.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	t.release = context.AfterFunc(ctx, func() { t.end(context.Cause(ctx)) })
 	return t
@@ -96,7 +97,7 @@ func (t *task) start(env []string, command ...string) (int, error) {
 	}
 	defer out.Close()
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", append(os.Environ(), env...), out, out
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = t.dir, append(os.Environ(), env...), out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	t.mu.Lock()
 	defer t.mu.Unlock()

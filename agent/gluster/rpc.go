@@ -23,7 +23,6 @@ const (
 	procRename  = 8
 	procOpen    = 11
 	procWrite   = 13
-	procReaddir = 28
 	// Each of these is followed by its variant for an open file.
 	procInodeLock = 29
 	procEntryLock = 31

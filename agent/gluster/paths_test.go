@@ -42,10 +42,10 @@ func TestNewBrickIsBehindWhileAPathIsTooLong(t *testing.T) {
 	dirs := a.bury()
 	c.kill(c.hosts[2])
 	next := i.replaceThird()
-	c.until("repeated refusals", func() bool {
+	c.until("a heal that has failed twice", func() bool {
 		return slices.ContainsFunc(c.hosts[:2], func(h *host) bool {
 			log, _ := os.ReadFile(h.replica().logs + "/healer.log")
-			return strings.Count(string(log), "readdir_cbk") > 1
+			return strings.Count(string(log), "File name too long") > slots
 		})
 	})
 	if err := a.replica().checkNoBacklog(c.ctx, 2); err != errOutdated {
