@@ -51,7 +51,7 @@ func dialBus(ctx context.Context, address string) (*bus, error) {
 	}
 	if err != nil {
 		end()
-		return nil, fmt.Errorf("connect to the message bus of NFS-Ganesha: %w", errors.Join(dialing.Err(), hideNotExist(err)))
+		return nil, fmt.Errorf("connect to the message bus of NFS-Ganesha: %w", errors.Join(dialing.Err(), err))
 	}
 	return &bus{conn: conn, end: end}, nil
 }

@@ -318,7 +318,7 @@ func (k *Kernel) exportfs(ctx context.Context, args []string) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("%s %s: %w: %s", k.config.Command[0], args[0], hideNotExist(err), bytes.TrimSpace(out))
+		return fmt.Errorf("%s %s: %w: %s", k.config.Command[0], args[0], err, bytes.TrimSpace(out))
 	}
 	return nil
 }

@@ -240,12 +240,3 @@ func (p ganeshaPlace) severOrKill(ctx context.Context, mountpoints ...string) er
 	}
 	return nil
 }
-
-// hideNotExist keeps only the text of fs.ErrNotExist. The dead-man takes that error to mean that nothing is left to fence,
-// but a server goes on serving without its command or its message bus.
-func hideNotExist(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New(err.Error())
-	}
-	return err
-}

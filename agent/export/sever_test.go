@@ -1,7 +1,6 @@
 package export
 
 import (
-	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -37,7 +36,7 @@ func TestSeverFailsWithoutItsCommandOrBus(t *testing.T) {
 		{Server: serverKernel, Kernel: &KernelConfig{Command: []string{dir + "/missing"}, Etab: dir + "/etab", Dir: dir, Permits: dir, Proc: dir, Caches: dir}},
 	} {
 		err := r.sever(t.Context(), []string{"/p/a"})
-		if err == nil || !strings.Contains(err.Error(), "/missing") || errors.Is(err, os.ErrNotExist) {
+		if err == nil || !strings.Contains(err.Error(), "/missing") {
 			t.Errorf("%s: the dead-man would not retry after %v", r.Server, err)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"strings"
@@ -223,24 +222,17 @@ func TestDeadmanGivesUpOnlyAfterItsAgentIsGone(t *testing.T) {
 	})
 }
 
-func TestDeadmanTakesAMissingDatasetAsFenced(t *testing.T) {
-	missing := &fs.PathError{Op: "open", Path: "table", Err: fs.ErrNotExist}
-	for _, c := range []struct{ failure, want error }{
-		{fs.ErrNotExist, nil},
-		{errors.Join(missing, errors.Join(missing, missing)), nil},
-		{errors.Join(missing, context.DeadlineExceeded), errGaveUp},
-		{fmt.Errorf("sever: %w", errors.Join(errors.Join(context.DeadlineExceeded, missing), missing)), errGaveUp},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			b := newBench(t)
-			b.fail = c.failure
-			b.arm(1, target, b.now()+time.Second)
-			_ = b.in.Close()
-			if err := <-b.done; !errors.Is(err, c.want) {
-				t.Errorf("after %q: ended with %v, want %v", c.failure, err, c.want)
-			}
-		})
-	}
+// The missing file may be a command, a socket or the mount table, while the dataset is still served.
+func TestDeadmanRetriesAfterAMissingFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.fail = fs.ErrNotExist
+		b.arm(1, target, b.now()+time.Second)
+		_ = b.in.Close()
+		if err := <-b.done; !errors.Is(err, errGaveUp) {
+			t.Errorf("ended with %v", err)
+		}
+	})
 }
 
 func FuzzDecodeOrder(f *testing.F) {

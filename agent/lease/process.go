@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
-	"io/fs"
 	"log/slog"
-	"slices"
 	"time"
 )
 
@@ -21,8 +19,8 @@ type RunConfig struct {
 	Dir string
 	// Patience is the timeout for the handover from a predecessor. The default is 1 s.
 	Patience time.Duration
-	// Fence makes a target unreachable for writers. It is retried until it returns nil or
-	// nothing but fs.ErrNotExist, and must be idempotent.
+	// Fence makes a target unreachable for writers. It is retried until it returns nil, so it must be
+	// idempotent, and succeed for a target that is gone.
 	Fence func(Target) error
 	// Backstop enforces the deadlines if the dead-man cannot. It may be nil.
 	Backstop Backstop
@@ -288,23 +286,10 @@ func (h *deadmanLoop) fenceExpired(ctx context.Context) time.Duration {
 
 func (h *deadmanLoop) fence(ctx context.Context, t Target) {
 	err := h.config.Fence(t)
-	if onlyMissing(err) {
-		err = nil
-	}
 	select {
 	case h.fenced <- fenceResult{t, err}:
 	case <-ctx.Done():
 	}
-}
-
-// onlyMissing reports whether every cause of err is fs.ErrNotExist. A fence has several steps, and a missing file in one
-// must not hide the failure of another.
-func onlyMissing(err error) bool {
-	var joined interface{ Unwrap() []error }
-	if !errors.As(err, &joined) {
-		return errors.Is(err, fs.ErrNotExist)
-	}
-	return !slices.ContainsFunc(joined.Unwrap(), func(cause error) bool { return !onlyMissing(cause) })
 }
 
 // settle handles the result of fencing: it schedules a retry after an error, and otherwise disarms the

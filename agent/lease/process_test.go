@@ -37,8 +37,8 @@ func TestMain(m *testing.M) {
 // The instant is written beside it.
 func renameFence(t Target) error {
 	mounted := filepath.Join(t.PoolDir, "mnt", t.Dataset)
-	if _, err := os.Stat(mounted); err != nil {
-		return err
+	if _, err := os.Stat(mounted); os.IsNotExist(err) {
+		return nil
 	}
 	at := fmt.Sprint(int64(BootTime()))
 	if err := os.Rename(mounted, filepath.Join(t.PoolDir, "fenced")); err != nil {
