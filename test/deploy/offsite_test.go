@@ -145,7 +145,7 @@ func (s *site) restoredServer(box *server, safe, backup string) *server {
 	s1.feed("mkdir /root/safe; tar -C /root/safe -x", safe)
 	s1.types("tarn setup --pool tank")
 	s1.refuses("tarn restore /root/backup", "another ca.key")
-	_, advice, _ := strings.Cut(s1.types("tarn restore BACKUP --ca SAFE", "BACKUP", "/root/backup", "SAFE", "/root/safe"), "address is new:\n")
+	_, advice, _ := strings.Cut(s1.types("tarn restore FILE --ca SAFE", "FILE", "/root/backup", "SAFE", "/root/safe"), "address is new:\n")
 	box.refuses("tarn setup --rejoin "+s.token, "must not get to an off-site host")
 	box.sh(strings.Split(advice, "\n")[0])
 	return s1

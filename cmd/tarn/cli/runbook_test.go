@@ -43,8 +43,8 @@ func TestRunbookKeepsItsHeadings(t *testing.T) {
 	for _, heading := range []string{
 		"Replication", "Who may write", "Hosts and the control plane", "Fence class", "Lost host",
 		"Two lives of one host", "Compromised host", "Lost zone", "Lost quorum", "Full pool", "Share without a copy",
-		"Damaged data", "Divergent copy", "Upgrade", "Rotation", "Restore", "Newer than the backup",
-		"Unknown to the backup",
+		"Damaged data", "Divergent copy", "Upgrade", "Rotation", "Restore", "Newer than the restored state",
+		"Unknown to the restored state",
 	} {
 		if count[heading] == 0 {
 			t.Errorf("no section is called %q", heading)
