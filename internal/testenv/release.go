@@ -1,4 +1,4 @@
 package testenv
 
 // LastRelease is the newest released commit. The tests of upgrades build it from the history.
-const LastRelease = "8227943f"
+const LastRelease = "a4920feb"

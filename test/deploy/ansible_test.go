@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"tarn/cmd/tarn/install"
 	"tarn/internal/testenv"
 )
 
@@ -152,7 +151,7 @@ func TestAnsibleRefuses(t *testing.T) {
 func TestAnsibleUpgrades(t *testing.T) {
 	f := newFleet(t)
 	s1, s2, s4 := f.servers[0], f.servers[1], f.servers[3]
-	f.installRelease()
+	former := f.installRelease()
 	s1.sh("zfs create tank/home; chmod 777 /tank/home; tarn replicate tank/home --to s4 --allow 192.0.2.0/24")
 	s1.takesWrites(home)
 	written := f.keepWriting(s1, s4)
@@ -160,7 +159,7 @@ func TestAnsibleUpgrades(t *testing.T) {
 	s2.sh("chmod o+r /var/lib/tarn/pki/ca.key")
 	f.says(f.play("upgrade.yml -e tarn_patience=5", "s2"), "chmod -R go=")
 	for _, v := range f.servers {
-		f.says(v.sh("tarn --version"), "tarn 0.0~")
+		f.says(v.sh("tarn --version"), "tarn "+former+" ")
 	}
 	s2.sh("chmod o-r /var/lib/tarn/pki/ca.key")
 	s4.sh(`printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d`)
@@ -169,7 +168,9 @@ func TestAnsibleUpgrades(t *testing.T) {
 			t.Errorf("upgraded in the order %v", order)
 		}
 	})
-	s1.sh("tarn host list -o json >/tmp/hosts; ! grep -F 0.0~ /tmp/hosts")
+	if hosts := s1.sh("tarn host list -o json"); regexp.MustCompile(regexp.QuoteMeta(former) + `[" ]`).MatchString(hosts) {
+		t.Errorf("a host still has the version %s:\n%s", former, hosts)
+	}
 
 	f.play("upgrade.yml -e tarn_reboot=true")
 	for _, v := range f.servers {
@@ -183,7 +184,7 @@ func TestAnsibleUpgrades(t *testing.T) {
 }
 
 // installRelease sets the last release up by hand: s1 and s2 with storage, the witness s3, and the storage host s4.
-func (f *fleet) installRelease() {
+func (f *fleet) installRelease() (version string) {
 	sources := f.t.TempDir()
 	run(f.t.T, "sh", "-ec", `git clone -q --shared --no-checkout "$0" "$1"; git -C "$1" checkout -q "$2"`, tree, sources, testenv.LastRelease)
 	deb := buildDeb(f.t.T, sources)
@@ -194,12 +195,9 @@ func (f *fleet) installRelease() {
 	f.servers[0].sh("tarn setup --pool tank")
 	f.servers[1].sh("tarn setup --pool tank --join " + invite())
 	f.servers[2].sh("tarn setup --witness --join " + invite())
-	plain, err := install.ParseInvitation(invite())
-	if plain.Node = ""; err != nil { // that release has no --storage-only
-		f.t.Fatal(err)
-	}
-	f.servers[3].sh("tarn setup --pool tank --join " + plain.Text())
+	f.servers[3].sh("tarn setup --pool tank --join " + f.servers[0].sh("tarn setup --invite --storage-only -q"))
 	f.client.write("/opt/ansible/inventory.yml", "all: {vars: {ansible_user: root}}\ntarn_nodes: {hosts: {s1: , s2: , s3: }}\ntarn_hosts: {hosts: {s1: , s2: , s4: }}\n")
+	return strings.TrimSpace(run(f.t.T, "dpkg-deb", "--field", deb, "Version"))
 }
 
 // keepWriting lets the client write files into home on the servers in turn. stop returns the acknowledged ones.

@@ -16,7 +16,7 @@ func TestVersionsRiseWithTheHistory(t *testing.T) {
 	if !regexp.MustCompile(`^0\.6\.0\n0\.6\.0~\d{14}\.\w+\n0\.6\.0\n0\.6\.0\+\d{14}\.\w+\n$`).MatchString(out) {
 		t.Fatalf("the versions without a history, and before, at and after the tag:\n%s", out)
 	}
-	former := "0.0~20261230120000." + testenv.LastRelease
+	former := "0.0~20261230120000.8227943f" // release 0.5
 	for _, version := range strings.Fields(out)[1:] {
 		run(t, "dpkg", "--compare-versions", former, "lt", version)
 		former = version

@@ -38,6 +38,7 @@ var stored = map[string]struct {
 	"d900d7c.tar.gz":  {raftfsm.Version8, "423692065491820515", 6},
 	"1ce155b7.tar.gz": {raftfsm.Version9, "3609053184990976443", 7},
 	"8227943f.tar.gz": {raftfsm.Version10, "12537886356316154415", 7},
+	"a4920feb.tar.gz": {raftfsm.Version11, "16095424091708967543", 7},
 }
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a
@@ -45,6 +46,7 @@ var stored = map[string]struct {
 // From command version 8 on it also has a dataset in place, a group and a receiver of notifications.
 // From version 9 on it has a local copy, and an off-site host with its records and an encrypted backup.
 // From version 10 on it has a backup of a dataset, with a marked state.
+// From version 11 on the off-site host is evacuated.
 // released/COMMIT.tar.gz has the state directory of `tarn dev`, without its certificates,
 // and a backup of the same state.
 func TestReleased(t *testing.T) {
@@ -94,6 +96,9 @@ func opensReleased(t *testing.T, archive string) {
 	c.hasFiles("web", "docs/first.txt", "docs/second.txt", "docs/third.txt", "docs/fourth.txt")
 	if want.version >= raftfsm.Version10 {
 		c.hasWhatVersion10Stored()
+	}
+	if want.version >= raftfsm.Version11 {
+		c.hasWhatVersion11Stored()
 	}
 	for _, file := range backups {
 		if out := c.must("operator", "snapshot", "inspect", file); !strings.Contains(out, "checksum right") {

@@ -124,3 +124,13 @@ func (c *cluster) hasWhatVersion9Stored() {
 	c.must("replica", "promote", "photos/"+c.localCopy(), "--wait")
 	c.hasFiles("photos", "monday", "tuesday", "opened")
 }
+
+// hasWhatVersion11Stored finds the off-site host evacuated, and ends that.
+func (c *cluster) hasWhatVersion11Stored() {
+	c.t.Helper()
+	before := c.must("host", "show", offsiteHost)
+	c.must("host", "failback", offsiteHost, "--yes")
+	if after := c.must("host", "show", offsiteHost); !strings.Contains(before, "evacuated") || strings.Contains(after, "evacuated") {
+		c.t.Errorf("the evacuated host:\n%s\nand after its failback:\n%s", before, after)
+	}
+}

@@ -23,7 +23,7 @@ import (
 )
 
 // lastVersion is the command version of the last release.
-const lastVersion = raftfsm.Version10
+const lastVersion = raftfsm.Version11
 
 // TestRollingUpgrade replaces the last release by this build, one node at a time. After each node the
 // copies still follow. Promotions work between an old and a new agent, and with both command lines.
@@ -58,6 +58,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.hasWhatVersion8Stored()
 	c.hasWhatVersion9Stored()
 	c.hasWhatVersion10Stored()
+	c.hasWhatVersion11Stored()
 }
 
 func (c *cluster) commandVersion(ctx context.Context) uint32 {
@@ -177,6 +178,7 @@ func (c *cluster) stock() {
 	c.diverge()
 	c.stockCopies()
 	c.stockBackup()
+	c.must("host", "evacuate", offsiteHost, "--yes") // each other host has a share that cannot move
 }
 
 // diverge writes to the share web on agent2 while that cannot send, and forces the share back to agent1.
