@@ -98,7 +98,7 @@ func TestRunbooks(t *testing.T) {
 		env:      map[string]string{}, ran: map[string]int{},
 	}
 	o.prepareRunbooks()
-	special := []string{"Lost host", "Compromised host", "Divergent copy", "Full pool", "Restore", "Newer than the restored state", "Unknown to the restored state"}
+	special := []string{"Lost host", "Compromised host", "Divergent copy", "Full pool", "Restore", "Newer than the backup", "Unknown to the backup"}
 	for _, b := range runbooks(t) {
 		if b.kind == "sh" && !slices.Contains(special, b.section) && o.ran[b.section] == 0 {
 			o.follow("sh", b.section)
@@ -309,7 +309,7 @@ func (o *operator) restored() {
 		}
 		return nil
 	})
-	o.follow("sh", "Newer than the restored state")
+	o.follow("sh", "Newer than the backup")
 	o.eventually(90*time.Second, "the share is served again by who had it last", func(context.Context) error {
 		if s := o.tarn("share", "show", "web"); s.code != 0 || !strings.Contains(s.stdout, "and takes writes") || !strings.Contains(s.stdout, "zone "+next) {
 			return errors.New(s.stdout + s.stderr)
@@ -352,7 +352,7 @@ func (o *operator) unknown(replicas map[string]string) {
 		})
 	}
 	o.env["SHARE"], o.env["ZONE"], o.env["UNKNOWN"], o.env["LOST"] = "late", "az2", replicas["late"], replicas["later"]
-	o.follow("sh", "Unknown to the restored state")
+	o.follow("sh", "Unknown to the backup")
 	r := o.replicaAt(o.idOf("late"), "az2", isWritable)
 	if text, err := os.ReadFile(filepath.Join(r.GetObserved().GetMountpoint(), "after-the-backup")); err != nil || string(text) != "late" {
 		o.t.Errorf("what was written after the backup: %q, %v", text, err)

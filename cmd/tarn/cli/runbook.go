@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"tarn/controlplane/problem"
@@ -11,6 +12,9 @@ import (
 type runbookCmd struct {
 	Topic []string `arg:"" optional:"" help:"Name of an alert, of a kind of problem, or of a procedure. Without it, all names are listed."`
 }
+
+// otherName matches the line that gives a section a further name, for links and for this command.
+var otherName = regexp.MustCompile(`(?m)^<a id=".*"></a>\n`)
 
 // Run prints one section of the embedded runbooks, or all headings. It makes no API call, so it
 // works while the cluster is down.
@@ -28,8 +32,8 @@ func (c *runbookCmd) Run(a *app) error {
 			continue // only the title of a group of alerts
 		}
 		heading = strings.TrimLeft(heading, "# ")
-		if wanted != "" && anchor(heading) == wanted {
-			fmt.Fprintln(a.stdout, strings.TrimSpace(section))
+		if wanted != "" && (anchor(heading) == wanted || strings.Contains(body, `<a id="`+wanted+`">`)) {
+			fmt.Fprintln(a.stdout, strings.TrimSpace(otherName.ReplaceAllString(section, "")))
 			return nil
 		}
 		headings = append(headings, heading)

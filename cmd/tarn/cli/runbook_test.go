@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+
+	"tarn/docs"
 )
 
 func TestRunbook(t *testing.T) {
@@ -16,11 +18,15 @@ func TestRunbook(t *testing.T) {
 		{[]string{"runbook", "lost", "host"}, 0, "tarn host failover"},
 		{[]string{"runbook"}, 0, "\nLost quorum\n"},
 		{[]string{"runbook"}, 0, "\nTarnNoLeader\n"},
+		{strings.Fields("runbook newer than the backup"), 0, "## Newer than the backup\n"},
+		{strings.Fields("runbook newer than the restored state"), 0, "## Newer than the backup\n"},
+		{strings.Fields("runbook unknown to the backup"), 0, "## Unknown to the backup\n"},
+		{strings.Fields("runbook unknown to the restored state"), 0, "## Unknown to the backup\n"},
 		{[]string{"runbook", "nothing"}, exitNotFound, "`tarn runbook` lists them"},
 	} {
 		var out bytes.Buffer
 		code := Run(t.Context(), c.args, nil, strings.NewReader(""), &out, &out)
-		if code != c.code || !strings.Contains(out.String(), c.want) {
+		if code != c.code || !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), "<a ") {
 			t.Errorf("%v ended with %d:\n%s", c.args, code, out.String())
 		}
 	}
@@ -43,11 +49,20 @@ func TestRunbookKeepsItsHeadings(t *testing.T) {
 	for _, heading := range []string{
 		"Replication", "Who may write", "Hosts and the control plane", "Fence class", "Lost host",
 		"Two lives of one host", "Compromised host", "Lost zone", "Lost quorum", "Full pool", "Share without a copy",
-		"Damaged data", "Divergent copy", "Upgrade", "Rotation", "Restore", "Newer than the restored state",
-		"Unknown to the restored state",
+		"Damaged data", "Divergent copy", "Upgrade", "Rotation", "Restore", "Newer than the backup",
+		"Unknown to the backup",
 	} {
 		if count[heading] == 0 {
 			t.Errorf("no section is called %q", heading)
+		}
+	}
+}
+
+// Release 0.6 had other headings for two sections, and links may use their anchors.
+func TestRunbookKeepsItsAnchors(t *testing.T) {
+	for _, id := range []string{"newer-than-the-restored-state", "unknown-to-the-restored-state"} {
+		if n := strings.Count(strings.Join(docs.Runbooks(), ""), `<a id="`+id+`"></a>`); n != 1 {
+			t.Errorf("%d anchors are called %s", n, id)
 		}
 	}
 }
