@@ -1,5 +1,5 @@
-# An example for Alertmanager 0.22 or later: one outage gives one notification, and its failovers another.
-# Put your own receiver in place of the last lines.
+# An example for Alertmanager 0.22 or later: one outage gives one notification, its failovers another, and the shares
+# that stay down a third. Put your own receiver in place of the last lines.
 route:
   receiver: operators
   group_by: [alertname, zone]
@@ -17,14 +17,17 @@ route:
       group_wait: 4m
     - matchers: ['alertname=~"TarnAutomaticFailover|TarnWritesLost"']
       group_by: [severity]
+    # Nothing may inhibit these: TarnHostDown would do so even while it is silenced.
+    - matchers: ['alertname=~"TarnShareNotServed|TarnNoPrimary|TarnAutoFailoverBlocked"']
+      group_by: [severity, zone]
 
 inhibit_rules:
   - source_matchers: ['alertname="TarnZoneDown"']
     target_matchers: ['alertname="TarnHostDown"']
     equal: [zone]
-  # The shares, copies and processes of a dead host. An inhibited alert still inhibits others.
+  # The copies and processes of a dead host. An inhibited alert still inhibits others.
   - source_matchers: ['alertname="TarnHostDown"']
-    target_matchers: ['alertname=~"TarnShareNotServed|TarnNoPrimary|TarnAutoFailoverBlocked|TarnReplicaLagging|TarnRPOMissed|TarnReplicationFailing|TarnTransferStalled|TarnProcessDown|TarnFenceDegraded"']
+    target_matchers: ['alertname=~"TarnReplicaLagging|TarnRPOMissed|TarnReplicationFailing|TarnTransferStalled|TarnProcessDown|TarnFenceDegraded"']
     equal: [host]
   # The copies that follow it.
   - source_matchers: ['alertname="TarnHostDown"']

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"tarn/cmd/tarn/dev"
+	"tarn/internal/testenv"
 )
 
 // haste divides the waits of the rules and of Alertmanager.
@@ -31,6 +33,16 @@ func hastened(config string) string {
 // notification is the body of Alertmanager's webhook.
 type notification struct {
 	CommonLabels map[string]string
+	Alerts       []struct{ Labels map[string]string }
+}
+
+func (n notification) String() string { return fmt.Sprint(n.CommonLabels) }
+
+// sharesDown are the alerts that say that a share is not served, or cannot fail over.
+var sharesDown = []string{"TarnShareNotServed", "TarnNoPrimary", "TarnAutoFailoverBlocked"}
+
+func (n notification) isOfSharesDown() bool {
+	return slices.Contains(sharesDown, n.Alerts[0].Labels["alertname"])
 }
 
 // pager is the receiver of an Alertmanager with the example's configuration.
@@ -66,6 +78,28 @@ func (p *pager) startAlertmanager(t *testing.T) (address string) {
 	file := filepath.Join(dir, "alertmanager.yml")
 	writeFile(t, file, strings.Replace(hastened(readText(t, "../../metrics/rules/alertmanager.yml")), "http://127.0.0.1:5001", hook.URL, 1))
 	return monitor(t, "prometheus-alertmanager", "--config.file="+file, "--storage.path="+dir, "--cluster.listen-address=")
+}
+
+// A silenced alert still inhibits others.
+func TestSilencedHostHidesNoShare(t *testing.T) {
+	testenv.Programs(t, "amtool")
+	c, phone := &cluster{t: t}, &pager{}
+	url := "--alertmanager.url=http://" + phone.startAlertmanager(t)
+	amtool := func(command string) {
+		c.eventually(time.Minute, command, func(ctx context.Context) error {
+			return exec.CommandContext(ctx, "amtool", append(strings.Fields(command), url)...).Run()
+		})
+	}
+	amtool("silence add --author=test --comment=maintenance alertname=TarnHostDown host=s1")
+	for _, name := range append([]string{"TarnHostDown"}, sharesDown...) {
+		amtool("alert add host=s1 zone=az1 severity=critical alertname=" + name)
+	}
+	c.eventually(time.Minute, "one notification has all alerts of the shares", func(context.Context) error {
+		if got := phone.with(); len(got) != 1 || !got[0].isOfSharesDown() || len(got[0].Alerts) != len(sharesDown) {
+			return fmt.Errorf("got %v", got)
+		}
+		return nil
+	})
 }
 
 // The dead hosts have active replicas with and without automatic failover, and copies. The zone takes the leader with it.
@@ -111,7 +145,11 @@ func outage(t *testing.T, most int, dead []string, cause ...string) {
 	})
 	firing, _ := p.rows(t.Context(), `ALERTS{alertstate="firing", share_name!="elsewhere"}`)
 	got := slices.DeleteFunc(phone.with(), func(n notification) bool { return n.CommonLabels["share_name"] == "elsewhere" })
-	if t.Logf("%d alerts gave %d notifications: %v", len(firing), len(got), got); len(got) > most || len(phone.with(cause...)) != 1 || len(firing) < 10 {
+	all := len(got)
+	if got = slices.DeleteFunc(got, notification.isOfSharesDown); all-len(got) != 1 {
+		t.Errorf("want one notification of the shares that are down: %v", phone.with())
+	}
+	if t.Logf("%d alerts gave %d other notifications: %v", len(firing), len(got), got); len(got) > most || len(phone.with(cause...)) != 1 || len(firing) < 10 {
 		t.Errorf("want at most %d notifications, one of them with %v", most, cause)
 	}
 	if pools, err := p.rows(t.Context(), `tarn_pool_healthy{host="agent2"}`); err != nil || len(pools) > 0 {

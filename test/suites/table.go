@@ -13,7 +13,7 @@ const (
 
 	// The tests of test/e2e that need root or the sources, those of the suite alerts, and those that use other people's clients.
 	e2eOfRoot    = "TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
-	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestWhyCopiesAreBehind"
+	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestSilencedHostHidesNoShare|TestWhyCopiesAreBehind"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
 	// These packages compute on one goroutine, where the race detector costs ten times the time and finds nothing.
