@@ -3,6 +3,8 @@ package zfs
 import (
 	"context"
 	"fmt"
+	"regexp"
+	"slices"
 	"sort"
 	"strings"
 )
@@ -36,7 +38,7 @@ func (h *Host) Damage(ctx context.Context, pool string) ([]Damage, error) {
 	places := damagedPlaces(string(out))
 	var mounts []Dataset
 	for _, p := range places {
-		if p[0] == '/' && mounts == nil { // of a mounted filesystem
+		if mounts == nil && (p[0] == '/' || len(endOfName.FindAllString(p, 2)) > 1) { // the entry alone does not tell the dataset
 			if mounts, err = h.Datasets(ctx, pool); err != nil {
 				return nil, fmt.Errorf("find mounts: %w", err)
 			}
@@ -64,6 +66,9 @@ func damagedPlaces(out string) []string {
 	return places
 }
 
+// endOfName matches where the name of a dataset or a snapshot may end in an entry. Names and paths may have colons.
+var endOfName = regexp.MustCompile(`:[/<]`)
+
 // damageOf parses one entry of that list: "pool/ds:/file", "pool/ds@snap:<0x0>", "<0x1b>:<0x2>", or
 // the path of a file in a mounted filesystem.
 func damageOf(place string, mounts []Dataset) Damage {
@@ -77,7 +82,14 @@ func damageOf(place string, mounts []Dataset) Damage {
 		}
 		return Damage{Place: place}
 	}
-	name, rest, _ := strings.Cut(place, ":")
+	var name, rest string
+	for i, at := range endOfName.FindAllStringIndex(place, -1) {
+		// "p/c:/users:/file" is in p/c:/users if that exists, and otherwise in p/c.
+		dataset, _, _ := strings.Cut(place[:at[0]], "@")
+		if i == 0 || !strings.Contains(name, "@") && slices.ContainsFunc(mounts, func(d Dataset) bool { return d.Name == dataset }) {
+			name, rest = place[:at[0]], place[at[0]+1:]
+		}
+	}
 	if dataset, snapshot, err := ValidateSnapshot(name); err == nil {
 		return Damage{Dataset: dataset, Snapshot: snapshot, Place: rest}
 	}

@@ -46,6 +46,18 @@ func TestDamageIsRead(t *testing.T) {
 	}
 }
 
+func TestDamageInNamesWithColons(t *testing.T) {
+	datasets := []Dataset{{Name: "p/vm"}, {Name: "p/vm:101"}, {Name: "p/c:"}, {Name: "p/c:/users"}}
+	for _, want := range []Damage{
+		{"p/vm:101", "", "/file"}, {"p/vm:101", "", "<0x1>"}, {"p/vm", "daily_00:00:01", "/file"}, {"p/vm", "", "/c:/a:b"},
+		{"p/c:", "", "/file"}, {"p/c:/users", "", "/file"}, {"p/c:/users", "s", "<0x1>"}, {"p/vm", "s", "/c:/file"},
+	} {
+		if got := damageOf(want.String(), datasets); got != want {
+			t.Errorf("%s is read as %#v", want, got)
+		}
+	}
+}
+
 func FuzzDamage(f *testing.F) {
 	f.Add(statusText)
 	f.Add("following files:\n/:")
