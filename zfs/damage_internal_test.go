@@ -77,6 +77,7 @@ func TestParseIntegrity(t *testing.T) {
 	for status, want := range map[string]Integrity{
 		sound: {},
 		"  scan: scrub repaired 0B in 1 days 00:00:01 with 0 errors on Sun Dec  6 00:24:02 2026\n" + sound:                                {CleanScrub: end},
+		"  scan: thorough scrub repaired 0B in 00:00:01 with 0 errors on Sun Dec  6 00:24:02 2026\n":                                      {CleanScrub: end},
 		" scrub: scrub completed after 0h0m with 0 errors on Sun Dec  6 00:24:02 2026\n":                                                  {CleanScrub: end},
 		"  scan: resilvered 1M in 00:00:01 with 0 errors on Sun Dec  6 00:24:02 2026\n":                                                   {},
 		"  scan: scrub repaired 0B in 00:00:01 with 10 errors on Sun Dec  6 00:24:02 2026\nerrors: 10 data errors, use '-v' for a list\n": {DataErrors: true},

@@ -28,7 +28,7 @@ func (h *Host) Integrity(ctx context.Context, pool string) (Integrity, error) {
 var (
 	dataErrors     = regexp.MustCompile(`(?m)^errors: [1-9]`)
 	checksumErrors = regexp.MustCompile(`(?m)^\t.* [A-Z]+ +\d\S* +\d\S* +[1-9]`)
-	cleanScrub     = regexp.MustCompile(`(?m): scrub (?:repaired|completed) .* with 0 errors on (.*)$`)
+	cleanScrub     = regexp.MustCompile(`(?m): (?:thorough )?scrub (?:repaired|completed) .* with 0 errors on (.*)$`)
 )
 
 // ParseIntegrity reads the output of zpool status, whose times are in UTC.
