@@ -65,10 +65,13 @@ func (s *joins) checkReturn(ctx context.Context, id string, ended time.Time) (er
 		return gate.Denied("host %s has a newer certificate", id)
 	case own && !(h.GetState() == tarnv1.HostState_HOST_STATE_UP && last.AsTime().After(time.Now())):
 		return nil
-	case last.AsTime().After(ended) || last == nil && (h.GetState() != tarnv1.HostState_HOST_STATE_DOWN || h.GetUpdatedAt().AsTime().After(ended)):
+	case last != nil && !last.AsTime().Equal(ended) || last == nil && (h.GetState() != tarnv1.HostState_HOST_STATE_DOWN || h.GetUpdatedAt().AsTime().After(ended)):
+		// A record that is older than the certificate, as after a restore, may lack later ones too.
 		why += ", and the host may have used a newer one"
 	case time.Since(ended) > s.Upkeep.RenewEnded:
 		why += ", longer ago than hosts.renew_ended allows"
+	case !heard && h.GetState() == tarnv1.HostState_HOST_STATE_UP: // the agent asks again
+		return gate.Denied("host %s is not yet seen down, and may still report with a newer certificate", id)
 	default:
 		return nil
 	}

@@ -57,6 +57,7 @@ func TestRenewEnded(t *testing.T) {
 	for name, c := range map[string]struct {
 		ago                                      time.Duration
 		own, up, newer, revoked, removed, forged bool
+		unknown, recordedUp                      bool
 		role                                     identity.Role
 		ca                                       *identity.CA
 		refusal                                  string
@@ -67,6 +68,11 @@ func TestRenewEnded(t *testing.T) {
 		"a host that has used a newer one":  {newer: true, refusal: "--returning host"},
 		"a host that is up":                 {newer: true, up: true, refusal: "has a newer certificate"},
 		"the node's machine while it is up": {own: true, newer: true, up: true, refusal: "has a newer certificate"},
+		"one that the record does not know": {unknown: true, refusal: "--returning host"},
+		"the same, recorded as up":          {unknown: true, recordedUp: true, refusal: "--returning host"},
+		"the same on the node's machine":    {unknown: true, recordedUp: true, own: true},
+		"a host that may yet report":        {recordedUp: true, refusal: "may still report"},
+		"a host that has reported with it":  {recordedUp: true, up: true},
 		"a revoked host":                    {revoked: true, refusal: "revoked"},
 		"the node's machine, revoked":       {own: true, revoked: true, refusal: "revoked"},
 		"a removed host":                    {removed: true, refusal: "removed"},
@@ -84,7 +90,11 @@ func TestRenewEnded(t *testing.T) {
 			s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
 			end := time.Now().Add(-cmp.Or(c.ago, time.Minute)).Truncate(time.Second)
 			last := timestamppb.New(map[bool]time.Time{false: end, true: end.Add(time.Hour)}[c.newer])
-			s.noteHost(&raftv1.HostTransition{Id: h.GetId(), State: tarnv1.HostState_HOST_STATE_DOWN, CertificateEndsAt: last})
+			if c.unknown {
+				last = timestamppb.New(end.Add(-time.Hour))
+			}
+			state := map[bool]tarnv1.HostState{false: tarnv1.HostState_HOST_STATE_DOWN, true: tarnv1.HostState_HOST_STATE_UP}[c.recordedUp]
+			s.noteHost(&raftv1.HostTransition{Id: h.GetId(), State: state, CertificateEndsAt: last})
 			var err error
 			switch {
 			case c.up:
@@ -110,7 +120,8 @@ func TestRenewEnded(t *testing.T) {
 			if noted := s.Auditor.Take(); len(noted) != 1 || !strings.HasSuffix(noted[0].Action, "RenewEnded") {
 				t.Errorf("the audit file has %v", noted)
 			}
-			if strings.Contains(c.refusal, "--returning") && !s.hasProblem(tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, c.refusal) {
+			kind := map[bool]tarnv1.ProblemKind{false: tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, true: tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED}[c.recordedUp]
+			if strings.Contains(c.refusal, "--returning") && !s.hasProblem(kind, c.refusal) {
 				t.Error(s.problems())
 			}
 		})
