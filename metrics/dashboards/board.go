@@ -41,7 +41,7 @@ func (b board) render() ([]byte, error) {
 	}
 	for _, other := range boards() {
 		if other.uid != b.uid {
-			out.Link(link(other.name, "/d/"+other.uid+"?${datasource:queryparam}").Icon("dashboard").KeepTime(true))
+			out.Link(inSight{link(other.name, "/d/"+other.uid+"?${datasource:queryparam}").Icon("dashboard").KeepTime(true)})
 		}
 	}
 	var id uint32
@@ -76,11 +76,23 @@ func link(title, url string) *dashboard.DashboardLinkBuilder {
 	return dashboard.NewDashboardLinkBuilder(title).Type(dashboard.DashboardLinkTypeLink).Url(url)
 }
 
+// inSight builds a link without the SDK's default placement, which hides it in a menu. The builder cannot unset that.
+type inSight struct {
+	link *dashboard.DashboardLinkBuilder
+}
+
+// Build implements cog.Builder.
+func (b inSight) Build() (dashboard.DashboardLink, error) {
+	built, err := b.link.Build()
+	built.Placement = nil
+	return built, err
+}
+
 // dataLinks returns a link to the dashboard of the share or host in each label. from is Grafana's variable for the labels.
 func dataLinks(from string, labels ...string) (all []cog.Builder[dashboard.DashboardLink]) {
 	for _, label := range labels {
 		if kind := strings.TrimPrefix(label, "primary_"); kind != "" {
-			all = append(all, link("Open the "+kind, fmt.Sprintf("/d/tarn-%s?var-%[1]s=${%s.%s}&${datasource:queryparam}&${__url_time_range}", kind, from, label)))
+			all = append(all, inSight{link("Open the "+kind, fmt.Sprintf("/d/tarn-%s?var-%[1]s=${%s.%s}&${datasource:queryparam}&${__url_time_range}", kind, from, label))})
 		}
 	}
 	return all
