@@ -75,6 +75,7 @@ func (c *Cluster) agentConfig(cfg map[string]any, n Node) map[string]any {
 		pools = append(pools, pool)
 	}
 	cfg["pool"] = pools
+	cfg["report_interval"] = min(c.Paced(time.Second)+time.Second/2, 5*time.Second).String() // at any pace the leader allows a second's delay
 	cfg["lease"] = c.leaseClocks()
 	if c.layout.Writable {
 		cfg["writable"] = writableConfig(n)
