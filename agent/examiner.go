@@ -63,6 +63,8 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		a := &tarnv1.InquiryAnswer_Arrival{}
 		a.Arrival, err = e.checkArrival(ctx, q.Arrival)
 		out.Answer = a
+	case *tarnv1.Inquiry_Snapshots:
+		out.Answer, err = &tarnv1.InquiryAnswer_Snapshots{Snapshots: e.listSnapshots(q.Snapshots)}, nil
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
 		a.Base, err = e.foreseeBase(ctx, q.Base)
@@ -79,6 +81,18 @@ func (e *examiner) worker(replicaID string) (*replicate.Worker, error) {
 		return worker, nil
 	}
 	return nil, fmt.Errorf("replica %s: %w", replicaID, errNotHere)
+}
+
+func (e *examiner) listSnapshots(q *tarnv1.SnapshotsQuestion) *tarnv1.SnapshotsAnswer {
+	out := &tarnv1.SnapshotsAnswer{Lists: map[string]*tarnv1.SnapshotList{}}
+	for _, id := range q.GetReplicaIds() {
+		if worker := e.workers.worker(id); worker != nil {
+			if list := worker.Snapshots(); list != nil {
+				out.Lists[id] = list
+			}
+		}
+	}
+	return out
 }
 
 func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQuestion) (*tarnv1.RetentionPreview, error) {

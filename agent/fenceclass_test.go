@@ -1,11 +1,16 @@
 package agent
 
 import (
+	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"tarn/agent/lease"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -99,4 +104,25 @@ func programOf(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return exe
+}
+
+func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		deadman, _ := lease.NewDeadman(lease.DeadmanConfig{Command: []string{"unused"}})
+		l := &hostLease{
+			cfg: Config{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
+			actions: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "actions"}, []string{"action", "result"}),
+		}
+		target := lease.Target{Engine: targetAddress, Dataset: "tank/x"}
+		deadman.Inherit([]lease.Armed{{Target: target, Deadline: 1}})
+		if l.fenced(target, errors.New("busy")); !l.fenceFailure().GetLasts() || l.fenceFailure().GetError() != "busy" {
+			t.Errorf("at first: %v", l.fenceFailure())
+		}
+		if deadman.Disarm(target); l.fenceFailure() == nil || l.fenceFailure().GetLasts() {
+			t.Errorf("after its end: %v", l.fenceFailure())
+		}
+		if time.Sleep(25 * time.Hour); l.fenceFailure() != nil {
+			t.Errorf("a day later: %v", l.fenceFailure())
+		}
+	})
 }

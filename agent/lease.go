@@ -7,10 +7,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/inventory"
 	"tarn/agent/lease"
@@ -29,6 +32,7 @@ type hostLease struct {
 	saved   *savedRights
 	// resumed holds the assignments whose rights to write were saved by the previous agent process.
 	resumed []*tarnv1.Assignment
+	failure atomic.Pointer[tarnv1.FenceFailure] // the dead-man's last
 }
 
 func newHostLease(cfg Config, control *controlLink, workers *workers, live *liveness, clones *cloneGuard, counters *metrics.Agent, news signal) (*hostLease, error) {
@@ -117,11 +121,27 @@ func (l *hostLease) openDeadman(news signal) (guard lease.Guard, err error) {
 // fenced is called after the dead-man has fenced a dataset. It restarts the dataset's worker, whose
 // cached state is now stale.
 func (l *hostLease) fenced(target lease.Target, err error) {
-	l.count("deadman", err)
+	if l.count("deadman", err); err != nil {
+		l.failure.Store(&tarnv1.FenceFailure{Dataset: target.Dataset, Error: err.Error(), At: timestamppb.Now()})
+	}
 	l.cfg.Logger.Warn("dead-man acted at the end of a lease", "dataset", target.Dataset, "err", err)
 	if target.Engine != targetAddress {
 		l.workers.recheck(target.Dataset)
 	}
+}
+
+// fenceFailure returns ReportRequest.fence_failure. A fence mostly fails while its host is cut off, so the failure is
+// also reported after its end.
+func (l *hostLease) fenceFailure() *tarnv1.FenceFailure {
+	last := proto.CloneOf(l.failure.Load())
+	if last == nil {
+		return nil
+	}
+	if last.Lasts = l.deadman.Overdue(); !last.GetLasts() && time.Since(last.GetAt().AsTime()) > 24*time.Hour {
+		l.failure.Store(nil)
+		return nil
+	}
+	return last
 }
 
 // count records a fencing action and its outcome in the metrics.

@@ -90,6 +90,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req := r.reports.compose(full)
 	req.HostId, req.SessionId = r.control.host, r.control.session
 	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
+	req.FenceFailure = r.lease.fenceFailure()
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
 	r.leader.abridge(req, time.Now(), r.lease.workers.assignment)

@@ -70,7 +70,7 @@ func (g *gated) propose(_ context.Context, cmd *raftv1.Command) error {
 
 // newest needs the newest version.
 func newest() *raftv1.Command {
-	return &raftv1.Command{Verb: &raftv1.Command_SetHostEvacuated{SetHostEvacuated: &raftv1.SetHostEvacuated{}}}
+	return &raftv1.Command{Verb: &raftv1.Command_CheckRemoval{CheckRemoval: &raftv1.CheckRemoval{}}}
 }
 
 // TestNewCommandsWaitForTheLastMember plays an upgrade by one version, node by node.

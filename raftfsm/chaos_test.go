@@ -104,6 +104,10 @@ func fillMap(t *rapid.T, m protoreflect.Map, fd protoreflect.FieldDescriptor) {
 		return
 	}
 	for range rapid.IntRange(0, 3).Draw(t, "entries") {
+		if fd.MapValue().Message() != nil {
+			fill(t, m.Mutable(protoreflect.ValueOfString(rapid.SampledFrom(chaosIDs).Draw(t, "key")).MapKey()).Message(), 3)
+			continue
+		}
 		k := rapid.SampledFrom(keys).Draw(t, "key")
 		m.Set(protoreflect.ValueOfString(k).MapKey(), scalar(t, fd.MapValue()))
 	}

@@ -165,7 +165,7 @@ func hasLossAt(s *tarnv1.Share, l *tarnv1.Loss) bool {
 func (tx *txn) spreadToReplica(r *tarnv1.Replica, args proto.Message) (err *Error) {
 	switch c := args.(type) {
 	case *raftv1.DeleteReplica:
-		_, err = tx.deleteReplica(&raftv1.DeleteReplica{Id: r.GetId(), Force: c.GetForce()})
+		_, err = tx.deleteReplica(&raftv1.DeleteReplica{Id: r.GetId(), Force: c.GetForce(), Automatic: c.GetAutomatic()})
 	case *raftv1.SetReplicaKeep:
 		_, err = tx.setReplicaKeep(&raftv1.SetReplicaKeep{Id: r.GetId(), Keep: c.GetKeep(), Now: c.GetNow()})
 	case *raftv1.SetReplicaOffsite:

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -115,11 +116,26 @@ func (tx *txn) noteDisplacement(s *tarnv1.Share) {
 }
 
 func (tx *txn) setHostEvacuated(c *raftv1.SetHostEvacuated) (*tarnv1.Host, *Error) {
-	old, ok := tx.s.Host(c.GetId())
-	if !ok {
-		return nil, missing("id", "host", c.GetId())
+	old, err := atRevision("host", tx.s.Host, c.GetId(), c.GetExpectedRevision())
+	if err != nil {
+		return nil, err
 	}
 	next := proto.CloneOf(old)
-	next.Evacuated = c.GetEvacuated()
+	next.Evacuated, next.EvacuationEnds = c.GetEvacuated(), c.GetEnds()
 	return tx.saveHost(old, next), nil
+}
+
+func (tx *txn) queuePromotions(c *raftv1.QueuePromotions) *Error {
+	for _, id := range slices.Sorted(maps.Keys(c.GetPromotions())) {
+		r, ok := tx.s.Replica(id)
+		if !ok || c.GetExpectedOpId() != "" && c.GetExpectedOpId() != r.GetQueuedPromotion().GetOpId() {
+			continue
+		}
+		next := proto.CloneOf(r)
+		if next.QueuedPromotion = c.GetPromotions()[id]; next.GetQueuedPromotion().GetOpId() == "" {
+			next.QueuedPromotion = nil
+		}
+		tx.saveReplica(r, next)
+	}
+	return nil
 }

@@ -95,6 +95,9 @@ func (tx *txn) behindSince(r *tarnv1.Replica) *timestamppb.Timestamp {
 // putReplica stores a replica of an existing share under a new revision.
 func (tx *txn) putReplica(next *tarnv1.Replica) {
 	next.Revision, next.BehindSince = tx.s.index, tx.behindSince(next)
+	if !hostDestroys(next.GetStatus()) || next.GetReplaced() { // its dataset stays
+		next.RemovalCheck = nil
+	}
 	tx.storeReplica(next)
 }
 
@@ -205,7 +208,7 @@ func (tx *txn) storeHost(next *tarnv1.Host) {
 	if !existed {
 		tx.touchHost(next.GetId(), "")
 	}
-	if old.GetAddress() != next.GetAddress() {
+	if old.GetAddress() != next.GetAddress() || old.GetAdminState() != next.GetAdminState() && tx.s.minVersion >= Version12 {
 		tx.touchPeersOf(next)
 	}
 	tx.note(KindHost, next.GetId(), "", "")

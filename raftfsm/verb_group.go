@@ -167,7 +167,7 @@ func (tx *txn) dismissMember(m *tarnv1.Share) {
 	for _, r := range tx.s.ReplicasOfShare(m.GetId()) {
 		if r.GetId() == m.GetFencing().GetOwnerReplicaId() || IsOffsite(r) {
 			tx.markUnmanaging(r)
-		} else if !IsGoing(r) {
+		} else if !IsGoing(r) || r.GetRemovalCheck() != nil {
 			next := tx.changeReplica(r)
 			next.Status, next.ManualReset, next.Replaced, next.WantedDataset = tarnv1.Status_STATUS_DELETING, nil, true, ""
 			tx.putReplica(next)

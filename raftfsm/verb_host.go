@@ -32,6 +32,9 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 		next.Evacuated, next.DrainMoves = old.GetEvacuated(), nil
 		next.CertificateEndsAt, next.Integrity = old.GetCertificateEndsAt(), old.GetIntegrity()
 	}
+	if tx.s.minVersion >= Version12 {
+		next.EvacuationEnds = old.GetEvacuationEnds()
+	}
 	clearHostOutput(next)
 	if !exists {
 		tx.putHost(next)
@@ -204,7 +207,7 @@ func (tx *txn) setHostAdminState(c *raftv1.SetHostAdminState) (*tarnv1.Host, *Er
 	next.AdminState, next.DisabledReason, next.DrainEndsAddresses = c.GetAdminState(), c.GetReason(), c.GetEndAddresses()
 	next.DrainTarget = c.GetTarget()
 	if c.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED {
-		next.Evacuated = false
+		next.Evacuated, next.EvacuationEnds = false, false
 	}
 	return tx.saveHost(old, next), nil
 }

@@ -12,7 +12,7 @@ import (
 // dismiss marks a replica of a writable share for deletion, and applies edit to it.
 func (tx *txn) dismiss(r *tarnv1.Replica, edit func(*tarnv1.Replica)) {
 	next := tx.changeReplica(r)
-	next.Status, next.ManualReset = tarnv1.Status_STATUS_DELETING, nil
+	next.Status, next.ManualReset, next.RemovalCheck = tarnv1.Status_STATUS_DELETING, nil, nil
 	next.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
 	edit(next)
 	tx.putReplica(next)

@@ -199,6 +199,9 @@ func (tx *txn) deleteReplica(c *raftv1.DeleteReplica) (*tarnv1.Replica, *Error) 
 		return nil, err
 	}
 	s, _ := tx.s.Share(r.GetShareId())
+	if c.GetAutomatic() {
+		return tx.retire(s, r, c.GetForce())
+	}
 	if len(Bricks(s)) > 0 {
 		return tx.leaveMirror(s, r, c.GetForce())
 	}
@@ -260,11 +263,11 @@ func (tx *txn) condemn(r *tarnv1.Replica, force bool) *tarnv1.Replica {
 		tx.removeReplica(r)
 		return r
 	}
-	if r.GetStatus() == tarnv1.Status_STATUS_DELETING {
+	if r.GetStatus() == tarnv1.Status_STATUS_DELETING && r.GetRemovalCheck() == nil {
 		return r
 	}
 	next := tx.changeReplica(r)
-	next.Status, next.ManualReset = tarnv1.Status_STATUS_DELETING, nil
+	next.Status, next.ManualReset, next.RemovalCheck = tarnv1.Status_STATUS_DELETING, nil, nil
 	tx.putReplica(next)
 	return next
 }

@@ -44,8 +44,10 @@ const (
 	// Version11 adds spares, moves of copies, tarn:repair_after, evacuated hosts, the replicas to which a share fails
 	// back, losses that end by themselves, the stays of members, pools' integrity, the ends of certificates, and mending.
 	Version11 = 11
+	// Version12 adds removal checks, pinned snapshots, and evacuations and failbacks that the leader runs.
+	Version12 = 12
 	// CommandVersion is the newest version of Command that this build understands.
-	CommandVersion = Version11
+	CommandVersion = Version12
 )
 
 // VersionOf returns the command version that the cluster must have before cmd may be proposed. A
@@ -63,6 +65,9 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
+	if c := cmd.GetSetHostEvacuated(); cmd.GetDeleteReplica().GetAutomatic() || c.GetEnds() || c.GetExpectedRevision() != 0 {
+		return Version12
+	}
 	if usesPlacement(cmd) || usesUpkeep(cmd) {
 		return Version11
 	}

@@ -67,6 +67,9 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 		if slices.Contains([]string{"end_host_shares", "set_replica_offsite", "begin_recovery", "end_recovery"}, string(fd.Name())) {
 			want = Version9
 		}
+		if fd.Name() == "set_host_evacuated" {
+			want = Version11
+		}
 		if got := VersionOf(c); got != want {
 			t.Errorf("%s needs version %d, want %d", fd.Name(), got, want)
 		}

@@ -87,8 +87,9 @@ func (r *replica) auditOnce(ctx context.Context, m *tarnv1.Mirror) (rest time.Du
 	if err := unix.Statfs(r.brick(), &space); err != nil {
 		return 0, fmt.Errorf("read the free space of %s: %w", r.brick(), err)
 	}
-	backlogs := r.date(m, files)
+	backlogs, outvoted := r.date(m, files), r.countOutvoted()
 	r.locked(func() {
+		r.outvoted = outvoted
 		// GlusterFS refuses writes into the last hundredth.
 		r.audited, r.backlogs, r.full = m, backlogs, space.Blocks > 0 && space.Bavail <= space.Blocks/100
 	})

@@ -216,6 +216,7 @@ func outvote(t *testing.T, meanwhile func(c *cluster, a, b *host)) {
 		t.Fatalf("the saved files are %v", saved)
 	}
 	b.stores("../outvoted/"+saved[0].Name(), "later")
+	c.until("the report counts it", func() bool { return b.replica().report().GetMirror().GetOutvotedFiles() == 1 })
 }
 
 // Only z has recorded that a lacks changes of a file and a directory. Both are deleted while z is away.

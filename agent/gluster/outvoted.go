@@ -109,6 +109,15 @@ func (r *replica) saveCopy(ctx context.Context, path, short string) error {
 	return errors.Join(durable.SyncDir(filepath.Dir(saved)), durable.SyncDir(r.mountpoint))
 }
 
+// countOutvoted returns the number of saved files, or nil if it cannot be read.
+func (r *replica) countOutvoted() *int32 {
+	saved, err := os.ReadDir(filepath.Join(r.mountpoint, "outvoted"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return new(int32(len(saved)))
+}
+
 // isAhead reports whether another brick may lack a change of a file. For an ordinary heal it ignores empty slots.
 func (r *replica) isAhead(q question, path string) bool {
 	for slot := range slots {

@@ -89,6 +89,7 @@ type replica struct {
 	backlogs   []backlog
 	suspects   []entry // the names that a head has tried to heal
 	full       bool
+	outvoted   *int32
 	failures   [parts]failure
 	lastServed time.Time // when a report last found nothing missing
 }

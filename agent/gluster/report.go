@@ -52,7 +52,7 @@ func (r *replica) report() *tarnv1.ReplicaReport {
 		AppliedAccessRevision: r.want.GetExports().GetRevision(), RuleErrors: r.refused, AppliedRootRevision: r.rooted,
 		Mirror: &tarnv1.MirrorReport{
 			Revision: r.audited.GetRevision(), BrickRunning: r.reached(r.slot), HasQuorum: r.hasQuorum(), Barrier: r.barrier, Full: r.full,
-			Clients: r.visitors,
+			Clients: r.visitors, OutvotedFiles: r.outvoted,
 		},
 	}
 	for _, h := range r.heads() { // a head that does not run admits no client, and starts with the newest rules

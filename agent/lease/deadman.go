@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -105,6 +106,13 @@ func (d *Deadman) Trouble() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.trouble
+}
+
+// Overdue reports whether a target is past its deadline, and is not fenced.
+func (d *Deadman) Overdue() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.armed) > 0 && slices.Min(slices.Collect(maps.Values(d.armed))) <= BootTime()
 }
 
 // Arm sends extended deadlines to the dead-man and waits for its confirmation. If no dead-man is

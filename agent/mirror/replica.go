@@ -55,6 +55,8 @@ type Replica struct {
 	inbound  inbound
 	wake     chan struct{}
 	unlogged atomic.Bool // see MirrorReport.attributes_unlogged
+	// noneOutvoted means that the engine has last counted no outvoted file.
+	noneOutvoted atomic.Bool
 
 	// calling is held during calls of the engine, so that no Apply overtakes a Remove.
 	calling sync.Mutex
@@ -190,6 +192,7 @@ func (r *Replica) apply(ctx context.Context) {
 	}
 	if report.GetMirror() != nil {
 		report.Mirror.AttributesUnlogged = r.unlogged.Load()
+		r.noneOutvoted.Store(report.Mirror.OutvotedFiles != nil && report.GetMirror().GetOutvotedFiles() == 0)
 	}
 	if clients := report.GetMirror().GetClients(); len(clients) > 0 {
 		r.cfg.NoteClients(clients)
@@ -218,6 +221,9 @@ func (r *Replica) stop(ctx context.Context, mountpoint string) error {
 // Report returns the replica's report; nil before the worker has inspected the dataset.
 func (r *Replica) Report() *tarnv1.ReplicaReport {
 	s, out := r.state(), r.worker.Report()
+	if list := out.GetSnapshotList(); list != nil {
+		list.OtherData = !r.noneOutvoted.Load()
+	}
 	if out == nil || s.assigned.GetRole() != tarnv1.Role_ROLE_ACTIVE {
 		return out
 	}

@@ -23,10 +23,16 @@ import (
 func (w *Worker) report() {
 	r := w.observation()
 	w.mu.Lock()
-	w.view.report, w.view.head, w.view.flags = r, zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
+	w.view.listable, w.view.head, w.view.flags = w.listable(), zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
 	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
 	w.view.mayLeaveSite = w.s.source.mayLeaveSite
 	w.view.earlier, w.view.quota = w.s.f.earlier, w.s.f.ds != nil && w.s.f.ds.Quota > 0
+	if w.s.a.GetListStates() {
+		w.mu.Unlock() // retention reads the view
+		r.SnapshotList = w.snapshotList()
+		w.mu.Lock()
+	}
+	w.view.report = r
 	w.mu.Unlock()
 	if proto.Equal(r, w.last) {
 		return

@@ -299,6 +299,8 @@ func deleteRules(s *state) []rule {
 		must(mine && s.a.GetSetAside() && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix), do(doSealHead)),
 		must(mine && s.a.GetSetAside(), do(doPutAside)),
 		must(mine && s.unsent(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errUnsent)),
+		must(mine && s.awaitsCheck() && s.unexamined() && f.marks.Role == inventory.RoleReplica, do(doExamineTail)),
+		must(s.awaitsCheck(), do(doIdle)),
 		must(mine && s.token(), do(doAbort)),
 		must(mine && f.versions.Newest().GUID != 0, do(doDropSnapshots)),
 		must(mine, do(doDestroy)),

@@ -73,6 +73,7 @@ func (w *Worker) round(ctx context.Context) {
 		w.finishResync()
 		w.giveUpRevert()
 		w.awaitSurvey()
+		w.s.renewChallenge(time.Now())
 		w.s.uncopiedMembers = w.uncopiedMembers.Load()
 		if w.s.stopped() && w.cfg.Stopped != nil {
 			w.cfg.Stopped(w.s.a)
@@ -114,6 +115,9 @@ func (w *Worker) loadAssignment() {
 		w.beginEpisode(old)
 	} else if old.GetPaused() {
 		w.s.begun = time.Now()
+	}
+	if a.GetListStates() && (!old.GetListStates() || a.GetListRound() != old.GetListRound() || a.GetRemovalCheck().GetPassed()) {
+		w.stale = true
 	}
 	if a.GetPreparingOpId() != old.GetPreparingOpId() {
 		w.use.preparing = time.Now()

@@ -57,8 +57,12 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 	if w.cfg.Clocks.Disputed() {
 		clock = retention.NoAge
 	}
+	hurry := w.copies.hurry
+	if peer.GetInherits() { // each state that it skips would hold up the drain
+		hurry = time.Time{}
+	}
 	if len(lacking) > 1 {
-		past = pastOf(peer, versions, lacking, clock, w.copies.hurry)
+		past = pastOf(peer, versions, lacking, clock, hurry)
 		now.backlog, now.losing = len(past), before.losing
 		for _, v := range lacking {
 			if strings.HasPrefix(v.Name, naming.UserPrefix) && !past[v.GUID] { // each of these takes a pull, too
@@ -89,14 +93,16 @@ func newestOf(guids []zfs.GUID, versions zfs.History) zfs.Version {
 }
 
 // pastOf selects those of the lacking snapshots that peer should receive. For snapshots created at or
-// after sparseFrom it ignores rules that keep every snapshot; the zero time disables that.
+// after sparseFrom it ignores rules that keep every snapshot; the zero time disables that. A peer that inherits
+// gets all snapshots, and only the periodic states of the last hour are thinned for it.
 func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, now, sparseFrom time.Time) map[zfs.GUID]bool {
 	past := map[zfs.GUID]bool{}
 	all, sparse := retention.Kept(peer.GetKeep(), versions, now, false), retention.Kept(peer.GetKeep(), versions, now, true)
 	for _, v := range lacking {
 		dense := sparseFrom.IsZero() || v.Creation.Before(sparseFrom) || naming.IsMarked(v.Name)
 		fresh := naming.IsForeign(v.Name) && time.Since(v.Creation) < freshForeign
-		if !v.Creation.Before(peer.GetHistorySince().AsTime()) && (sparse[v.GUID] || dense && (all[v.GUID] || fresh)) {
+		inherited := peer.GetInherits() && (dense || naming.IsForeign(v.Name) || v.UserRefs > 0 || time.Since(v.Creation) > time.Hour)
+		if !v.Creation.Before(peer.GetHistorySince().AsTime()) && (inherited || sparse[v.GUID] || dense && (all[v.GUID] || fresh)) {
 			past[v.GUID] = true
 		}
 	}

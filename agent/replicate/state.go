@@ -126,7 +126,8 @@ type episode struct {
 	// moment is the value for naming.MarkMoment, or "".
 	moment string
 	// untied means that tarn's holds have been removed from the dataset that is being given back.
-	untied bool
+	untied    bool
+	challenge challenge
 }
 
 // startsEpisode reports whether the assignment a, following old, begins a new episode.

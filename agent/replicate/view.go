@@ -26,9 +26,10 @@ type view struct {
 	earlier      uint64 // see naming.MarkEarlier
 	quota        bool   // the dataset has one
 	lastState    zfs.GUID
-	flags        string // of the streams by which the dataset was received
-	own          bool   // the dataset exists, and has the replica's marks
-	mayLeaveSite bool   // see sourceChecks
+	listable     *zfs.History // see Worker.listable
+	flags        string       // of the streams by which the dataset was received
+	own          bool         // the dataset exists, and has the replica's marks
+	mayLeaveSite bool         // see sourceChecks
 }
 
 // measure updates the lag clock from the source's last announced head, and returns that announcement.

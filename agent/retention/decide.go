@@ -34,6 +34,8 @@ type input struct {
 	bookmarked map[zfs.GUID]bool
 	// users are GUIDs of snapshots that users asked for, whatever their names.
 	users map[zfs.GUID]bool
+	// inherited are the snapshots that stay in place of another replica.
+	inherited map[zfs.GUID]bool
 	// policy keeps further snapshots according to their age at the time now.
 	policy policy
 	now    time.Time
@@ -111,6 +113,7 @@ const (
 	whyAwaited   = tarnv1.RetentionReason_RETENTION_REASON_AWAITED
 	whyFormer    = tarnv1.RetentionReason_RETENTION_REASON_FORMER_POLICY
 	whyEarlier   = tarnv1.RetentionReason_RETENTION_REASON_EARLIER
+	whyInherited = tarnv1.RetentionReason_RETENTION_REASON_INHERITED
 	whyHoldTime  = tarnv1.RetentionReason_RETENTION_REASON_HOLD_TIME
 )
 
@@ -209,8 +212,8 @@ func refusalReason(text string) reason {
 }
 
 // ownerReasons returns the reason if retention does not manage a snapshot: it belongs to a user, a
-// divergent copy or another tool, or is older than the adoption. It returns nil for a snapshot that
-// retention may remove.
+// divergent copy or another tool, is older than the adoption, or is inherited. It returns nil for a
+// snapshot that retention may remove.
 func (in input) ownerReasons(s zfs.Version) []reason {
 	switch {
 	case in.users[s.GUID] || strings.HasPrefix(s.Name, naming.UserPrefix):
@@ -221,6 +224,8 @@ func (in input) ownerReasons(s zfs.Version) []reason {
 		return []reason{{kind: whyForeign}}
 	case s.CreateTXG <= in.earlier && in.earlier > 0:
 		return []reason{{kind: whyEarlier}}
+	case in.inherited[s.GUID]:
+		return []reason{{kind: whyInherited}}
 	}
 	return nil
 }

@@ -90,7 +90,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Pruner decides which snapshots of one replica stay, and removes the others. Preview and Spare may be
+// Pruner decides which snapshots of one replica stay, and removes the others. Preview, List and Spare may be
 // called from any goroutine, the other methods from only one. Apart from the effect of Spare, losing
 // its state in a restart only costs one round of extra listings.
 type Pruner struct {
@@ -260,7 +260,8 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 	in := input{
 		versions: versions, self: p.cfg.Replica, protected: p.protect(Protected(a)), fixed: fixed(a), users: users(a),
 		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: p.cfg.Recent * Leisure(a, len(versions)),
-		policy: policyOf(a.GetKeep(), now, received), now: now, clones: clones, awaited: awaited(a.GetPeers(), versions, now),
+		policy: policyOf(a.GetKeep(), now, received), now: now, clones: clones, inherited: inherited(a, versions, now),
+		awaited: awaited(slices.Concat(a.GetPeers(), a.GetInheritance().GetCopies()), versions, now),
 	}
 	if p.cfg.Earlier != nil && (a.GetKeepsEarlier() || now.Before(a.GetKeepsEarlierUntil().AsTime())) {
 		in.earlier = p.cfg.Earlier()
@@ -282,13 +283,13 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 	return in
 }
 
-// History returns the snapshots that stay when the dataset is given back: those that the policy keeps, and
-// those from before the adoption.
+// History returns the snapshots that stay when the dataset is given back: those that the policy keeps,
+// those from before the adoption, and inherited ones.
 func (p *Pruner) History(a *tarnv1.Assignment, versions zfs.History) map[zfs.GUID]bool {
 	in := p.inputFromAssignment(a, versions, nil, p.now(versions))
 	kept := Kept(a.GetKeep(), versions, in.now, false)
 	for _, v := range versions {
-		kept[v.GUID] = kept[v.GUID] || v.CreateTXG <= in.earlier
+		kept[v.GUID] = kept[v.GUID] || v.CreateTXG <= in.earlier || in.inherited[v.GUID]
 	}
 	return kept
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"tarn/controlplane/gate"
 	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -68,16 +67,4 @@ func snapshotOfAll(v *raftfsm.View, whole *tarnv1.Snapshot, own tarnv1.Status) t
 		}
 	}
 	return own
-}
-
-// checkMembers applies to each member of a group the checks of a promotion that need its host's report.
-func (s *replicas) checkMembers(v *raftfsm.View, who gate.Caller, group *tarnv1.Share, target *tarnv1.Replica, force bool) error {
-	for _, m := range v.MembersOf(group) {
-		if beside := v.Beside(m, target); raftfsm.HasData(beside) {
-			if err := cmp.Or(s.checkKey(who, m, beside), s.checkTarget(beside, force)); err != nil {
-				return gate.Refused("id", "member %s: %s", problem.QuotedName(m), violationsOf(err)[0].GetRule())
-			}
-		}
-	}
-	return nil
 }

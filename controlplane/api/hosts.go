@@ -64,7 +64,7 @@ func (s *hosts) expand(v *raftfsm.View, stored *tarnv1.Host, heard func() *obser
 		}
 	}
 	if h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {
-		drain := reconcile.PreviewDrain(s.Policy, v, heard(), stored)
+		drain := reconcile.PreviewDrain(s.Policy, v, heard(), stored, nil)
 		h.DrainBlockers, h.DrainObstacles = drain.Blockers, drain.Obstacles
 	}
 	return h
@@ -183,7 +183,8 @@ func (s *hosts) drain(ctx context.Context, ref string, dryRun bool, verb *raftv1
 	if refusal := raftfsm.CheckDrain(stored); refusal != nil {
 		return nil, refusal
 	}
-	out, drain := s.expand(v, stored, heard), reconcile.PreviewDrain(s.Policy, v, heard(), supposed)
+	lists := s.askLists(ctx, v, stored)
+	out, drain := s.expand(v, stored, heard), reconcile.PreviewDrain(s.Policy, v, heard(), supposed, lists)
 	out.DrainBlockers, out.DrainObstacles, out.DrainMoves = drain.Blockers, drain.Obstacles, drain.Moves
 	return out, nil
 }

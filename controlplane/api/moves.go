@@ -3,12 +3,12 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
@@ -30,8 +30,9 @@ const (
 type relocation struct {
 	*replicas
 	scope
-	view *raftfsm.View
-	who  gate.Caller
+	view  *raftfsm.View
+	who   gate.Caller
+	judge reconcile.Judge
 	// away is true for Evacuate.
 	away bool
 }
@@ -60,7 +61,7 @@ func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, awa
 	if err != nil {
 		return nil, err
 	}
-	r := &relocation{replicas: &replicas{s.core}, view: v, who: gate.From(ctx), away: away}
+	r := &relocation{replicas: &replicas{s.core}, view: v, who: gate.From(ctx), judge: s.newJudge(v), away: away}
 	if r.scope, err = scopeOf(v, req.GetHostId(), req.GetZone()); err != nil {
 		return nil, err
 	}
@@ -68,33 +69,43 @@ func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, awa
 	if out.Hosts, out.StillEvacuated, err = r.markHosts(ctx, req.GetDryRun()); err != nil {
 		return nil, err
 	}
-	if !req.GetDryRun() {
-		out.Moves, err = r.advance(ctx, req.GetMoves())
-		return out, err
-	}
-	for _, share := range r.shares(v) {
-		if m := r.plan(share); m != nil {
-			out.Moves = append(out.Moves, m)
+	if req.GetDryRun() || len(req.GetMoves()) == 0 && r.queues() {
+		for _, share := range r.shares(v) {
+			if m := r.plan(share); m != nil {
+				out.Moves = append(out.Moves, m)
+			}
 		}
 	}
-	return out, nil
+	if req.GetDryRun() {
+		return out, nil
+	}
+	served := r.serving(v, r.who)
+	for _, move := range req.GetMoves() {
+		out.Moves = append(out.Moves, r.stateOf(move, served))
+	}
+	return out, r.advance(ctx, out.GetMoves())
 }
 
-// markHosts sets or clears Host.evacuated. It returns the names of the hosts that change, and of those that keep the
-// mark: one that is down would get spares without it, and a share that is still leaving would never return.
+// queues reports whether the leader can run the moves. Otherwise the caller has to repeat its call.
+func (r *relocation) queues() bool { return r.view.CommandVersion() >= raftfsm.Version12 }
+
+// markHosts sets or clears Host.evacuated. It returns the names of the hosts that change, and of those whose mark the
+// leader will clear later.
 func (r *relocation) markHosts(ctx context.Context, dryRun bool) (names, kept []string, err error) {
 	for _, h := range r.hosts {
-		if h.GetEvacuated() == r.away {
-			continue
-		}
-		if !r.away && (h.GetState() != tarnv1.HostState_HOST_STATE_UP || slices.ContainsFunc(scope{hosts: []*tarnv1.Host{h}}.shares(r.view), r.isLeaving)) {
-			kept = append(kept, h.GetName())
-			continue
-		}
-		if names = append(names, h.GetName()); dryRun {
-			continue
-		}
 		verb := &raftv1.SetHostEvacuated{Id: h.GetId(), Evacuated: r.away}
+		if !r.away && h.GetEvacuated() && !r.judge.MayEndEvacuation(h) {
+			kept, verb.Evacuated, verb.Ends = append(kept, h.GetName()), true, r.queues()
+		}
+		if verb.GetEvacuated() == h.GetEvacuated() && verb.GetEnds() == h.GetEvacuationEnds() {
+			continue
+		}
+		if !verb.GetEnds() {
+			names = append(names, h.GetName())
+		}
+		if dryRun {
+			continue
+		}
 		if _, err := r.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_SetHostEvacuated{SetHostEvacuated: verb}}); err != nil {
 			return nil, nil, err
 		}
@@ -137,49 +148,52 @@ func (r *relocation) refuges(share *tarnv1.Share) []*tarnv1.Replica {
 		h, _ := r.view.Host(rep.GetHostId())
 		return r.has(rep) || raftfsm.MayBeAway(rep) || raftfsm.IsGoing(rep) || h.GetEvacuated()
 	})
-	flaws := func(rep *tarnv1.Replica) (n int) {
-		h, _ := r.view.Host(rep.GetHostId())
-		state, _ := r.view.WorstCopy(share, rep)
-		for _, flawed := range []bool{
-			state != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC, !r.Soft.Punctual(h.GetId(), time.Now().Add(-time.Second)),
-			r.view.EndsAddress(share, rep, ""), h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED, raftfsm.IsExtra(rep),
-		} {
-			if n *= 2; flawed {
-				n++
-			}
-		}
-		return n
-	}
-	slices.SortStableFunc(all, func(a, b *tarnv1.Replica) int { return cmp.Compare(flaws(a), flaws(b)) })
+	r.judge.Rank(share, all)
 	return all
 }
 
-// planPromotion returns the move to the first of targets that PromoteReplica would accept, or to one that is being promoted.
+// planPromotion returns the move to the first of targets that can take over, or to one that is being promoted or is queued.
 func (r *relocation) planPromotion(share *tarnv1.Share, owner *tarnv1.Replica, targets []*tarnv1.Replica) *tarnv1.PlannedMove {
 	op, running := promotion.Running(share.GetFencing())
+	if i := slices.IndexFunc(targets, func(t *tarnv1.Replica) bool { return t.GetId() == running || queuedOp(share, t) != "" }); i >= 0 {
+		targets = targets[i : i+1]
+	}
 	m := reconcile.DescribeMove(r.view, share, owner, nil)
 	m.State, m.Detail = moveBlocked, fmt.Sprintf("it has no copy on a host that is not evacuated; `tarn replica create %s --wait` makes one", share.GetId())
-	if h, _ := r.view.Host(owner.GetHostId()); h.GetState() == tarnv1.HostState_HOST_STATE_DOWN && running == "" {
-		m.Detail = "its host " + h.GetName() + " is down: start it, or run `tarn host failover " + h.GetName() + "`"
-		return m
-	}
 	for i, target := range targets {
 		next := reconcile.DescribeMove(r.view, share, owner, target)
 		if target.GetId() == running {
 			next.Move.Id, next.State = op, moveRunning
 			return next
 		}
-		if next.Move.Id, next.Detail = newID(), r.promotionObstacle(r.view, r.who, share, target, &tarnv1.PromoteReplicaRequest{}); next.GetDetail() == "" {
+		next.Move.Id = cmp.Or(queuedOp(share, target), newID())
+		if r.judgeMove(share, target, next); next.GetState() == moveQueued {
 			return next
 		}
-		if h, _ := r.view.Host(target.GetHostId()); h.GetState() != tarnv1.HostState_HOST_STATE_UP {
-			next.Detail = "host " + h.GetName() + " is down; start it"
-		}
 		if i == 0 {
-			m, next.State = next, moveBlocked
+			m = next
 		}
 	}
 	return m
+}
+
+// queuedOp returns the id of the promotion that the leader is to begin for a replica, or "".
+func queuedOp(share *tarnv1.Share, target *tarnv1.Replica) string {
+	if q := target.GetQueuedPromotion(); q.GetFailure() == "" && q.GetEpoch() == share.GetFencing().GetEpoch() {
+		return q.GetOpId()
+	}
+	return ""
+}
+
+// judgeMove blocks a queued move that cannot begin, or notes the condition that it waits for.
+func (r *relocation) judgeMove(share *tarnv1.Share, target *tarnv1.Replica, m *tarnv1.PlannedMove) {
+	why, waits := r.judge.Move(share, target)
+	if why == "" {
+		why = r.promotionObstacle(r.view, r.who, share, target, &tarnv1.PromoteReplicaRequest{})
+	}
+	if m.Detail = why; why != "" && !(waits && r.queues()) {
+		m.State = moveBlocked
+	}
 }
 
 // planWritable returns a blocked move for a writable share that would stop with the hosts of the scope.
@@ -202,23 +216,34 @@ func (r *relocation) planWritable(share *tarnv1.Share) *tarnv1.PlannedMove {
 	return m
 }
 
-// advance begins the promotions of a plan, and returns the state of each.
-func (r *relocation) advance(ctx context.Context, moves []*tarnv1.Move) ([]*tarnv1.PlannedMove, error) {
-	out, running, served := make([]*tarnv1.PlannedMove, len(moves)), map[string]int{}, r.serving(r.view, r.who)
-	for i, move := range moves {
-		if out[i] = r.stateOf(move, served); out[i].GetState() == moveRunning {
-			running[out[i].GetFrom()]++
+// advance begins a few new moves at once. It leaves many, and those that have to wait, to the leader.
+func (r *relocation) advance(ctx context.Context, moves []*tarnv1.PlannedMove) error {
+	running, later := map[string]int{}, &raftv1.QueuePromotions{Promotions: map[string]*tarnv1.QueuedPromotion{}}
+	for _, m := range moves {
+		if m.GetState() == moveRunning {
+			running[m.GetFrom()]++
 		}
 	}
-	all, ctx := errgroup.WithContext(ctx)
+	var all errgroup.Group
 	all.SetLimit(workflow.PromotionsAtOnce)
-	for _, m := range out {
-		if m.GetState() == moveQueued && running[m.GetFrom()] < reconcile.PreparesAtOnce {
+	for _, m := range moves {
+		share, _ := r.view.Share(m.GetMove().GetShareId())
+		switch target, op := r.targetOf(m.GetMove()), m.GetMove().GetId(); {
+		case m.GetState() != moveQueued || queuedOp(share, target) == op:
+		case m.GetDetail() == "" && running[m.GetFrom()] < reconcile.PreparesAtOnce && (len(moves) <= reconcile.PreparesAtOnce || !r.queues()):
 			running[m.GetFrom()]++
 			all.Go(func() error { return r.begin(ctx, m) })
+		default:
+			later.Promotions[target.GetId()] = &tarnv1.QueuedPromotion{OpId: op, Epoch: share.GetFencing().GetEpoch(), Since: timestamppb.Now(), Evacuation: r.away}
 		}
 	}
-	return out, all.Wait()
+	if len(later.GetPromotions()) > 0 && r.queues() {
+		all.Go(func() error {
+			_, err := r.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_QueuePromotions{QueuePromotions: later}})
+			return err
+		})
+	}
+	return all.Wait()
 }
 
 func (r *relocation) targetOf(move *tarnv1.Move) *tarnv1.Replica {
@@ -262,6 +287,12 @@ func (r *relocation) stateOf(move *tarnv1.Move, served func(*tarnv1.Share) *tarn
 		m.State, m.Detail = moveBlocked, r.whyCancelled(share, to)
 	case to == nil || f.GetOwnerReplicaId() != from.GetId():
 		m.State, m.Detail = moveBlocked, "its replicas have changed since the plan was made"
+	case queuedOp(share, to) == move.GetId():
+		m.Detail, _ = r.judge.Move(share, to)
+	case to.GetQueuedPromotion().GetOpId() == move.GetId():
+		m.State, m.Detail = moveBlocked, cmp.Or(to.GetQueuedPromotion().GetFailure(), "another promotion came first")
+	default:
+		r.judgeMove(share, to, m)
 	}
 	return m
 }
@@ -279,29 +310,4 @@ func (r *relocation) whyCancelled(share *tarnv1.Share, target *tarnv1.Replica) s
 		}
 	}
 	return text
-}
-
-// Rebalance implements tarnv1connect.HostServiceHandler.
-func (s *hosts) Rebalance(ctx context.Context, req *tarnv1.MoveSharesRequest) (*tarnv1.MoveSharesResponse, error) {
-	v, err := s.readForMoves(ctx)
-	if err != nil {
-		return nil, err
-	}
-	out, balancer := &tarnv1.MoveSharesResponse{}, reconcile.NewBalancer(s.Policy, v, s.lazyReports()(), newID)
-	if req.GetDryRun() {
-		out.Moves = balancer.Plan()
-	}
-	for _, move := range req.GetMoves() {
-		m, cmd := balancer.Advance(move)
-		if m.Move, out.Moves = move, append(out.Moves, m); cmd == nil {
-			continue
-		}
-		_, err := s.propose(ctx, cmd)
-		if refusal, ok := errors.AsType[*raftfsm.Error](err); ok {
-			m.State, m.Detail = moveBlocked, refusal.Message
-		} else if err != nil {
-			return nil, err
-		}
-	}
-	return out, nil
 }

@@ -66,3 +66,21 @@ func TestCommandsOfProblemsHaveNoNames(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedFenceAndOutvotedFilesAreProblems(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	_, r := s.AddPromotableShare(s.Operator())
+	s.Soft.Report(&tarnv1.ReportRequest{
+		HostId: r.GetHostId(), SessionId: "next", Sequence: 1, FenceFailure: &tarnv1.FenceFailure{Dataset: "tank/x", Error: "busy", Lasts: true},
+		Replicas: []*tarnv1.ReplicaReport{{ReplicaId: r.GetId(), Mountpoint: "/m", Mirror: &tarnv1.MirrorReport{OutvotedFiles: new(int32(2))}}},
+	}, time.Now().Add(aLongTest))
+	for kind, want := range map[tarnv1.ProblemKind]string{
+		tarnv1.ProblemKind_PROBLEM_KIND_FENCE_FAILED:   "could not stop tank/x at the end of its lease: busy. It may still take writes",
+		tarnv1.ProblemKind_PROBLEM_KIND_FILES_OUTVOTED: "/m/outvoted",
+	} {
+		if !slices.ContainsFunc(s.problems(), func(p *tarnv1.Problem) bool { return p.GetKind() == kind && strings.Contains(p.GetText(), want) }) {
+			t.Errorf("no %v among %v", kind, s.problems())
+		}
+	}
+}

@@ -12,7 +12,6 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
-	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -59,8 +58,7 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 
 // checkPromotion makes the checks that need the hosts' reports. The state machine makes the others.
 func (s *replicas) checkPromotion(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) error {
-	return errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkKey(who, share, target), s.checkTarget(target, req.GetForce()), s.checkConsent(v, share, target, req),
-		s.checkMembers(v, who, share, target, req.GetForce()))
+	return errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkTarget(v, who, share, target, req.GetForce()), s.checkConsent(v, share, target, req))
 }
 
 // alreadyActive returns the response to a promotion of the replica that is already active: a success
@@ -76,45 +74,19 @@ func (s *replicas) alreadyActive(who gate.Caller, req *tarnv1.PromoteReplicaRequ
 	return out
 }
 
-// checkKey refuses, before anything is stopped, to promote a replica of an encrypted share whose host
-// lacks the key. It relies on the host's report, because the control plane never sees keys.
-func (s *replicas) checkKey(who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica) error {
-	if !extraspec.Encrypted(share.GetExtraSpecs()) {
-		return nil
-	}
-	seen := s.Soft.Observation(target.GetId(), time.Now())
-	switch {
-	case seen.GetKeyState() == tarnv1.KeyState_KEY_STATE_AVAILABLE:
-		return nil
-	case seen.GetKeyState() == tarnv1.KeyState_KEY_STATE_UNSPECIFIED:
-		return gate.Refused("id", "the share is encrypted and the replica's host has not said yet whether it has the key; nothing was stopped: try again in a few seconds")
-	case !who.IsOperator():
-		return gate.Refused("id", "the share is encrypted and its key is not on the replica's host, or does not fit; nothing was stopped: ask the operator to copy it there")
-	}
-	return gate.Refused("id", "the share is encrypted and its key is not on host %s, or does not fit; nothing was stopped: copy the key file from the active replica's host to %s, "+
-		"the agent loads it by itself, then promote again", hostPart(target.GetHost()), seen.GetKeyFile())
-}
-
-// checkTarget refuses a planned promotion of a replica that has damaged data or differing properties,
-// or whose source was rolled back. A forced one is allowed, since the replica may be the best that is
-// left.
-func (s *replicas) checkTarget(target *tarnv1.Replica, force bool) error {
-	contact := s.Soft.Contact(target)
-	switch seen := s.Soft.Observation(target.GetId(), time.Now()); {
-	case force:
-	case contact.Host.AwaitsTurn(time.Now(), contact.TTL):
+// checkTarget refuses, before anything is stopped, a replica that the judge forbids.
+func (s *replicas) checkTarget(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica, force bool) error {
+	if contact := s.Soft.Contact(target); !force && contact.Host.AwaitsTurn(time.Now(), contact.TTL) {
 		return connect.NewError(connect.CodeUnavailable, errors.New("the leader is new, and has no report on the replica yet; nothing was stopped: try again in a few seconds"))
-	case seen.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED || s.Soft.FreshReport(target, time.Now()).GetDamaged():
-		return gate.Refused("id", "the replica's pool has found data of it that it cannot read; nothing was stopped: promote another replica, or this one by force")
-	case s.State.View().Suspect(target):
-		return gate.Refused("id", "the replica's pool cannot read some data, which may be the replica's; nothing was stopped: promote another replica, or accept that with --force --reason WHY")
-	case len(seen.GetDifferingProperties()) > 0:
-		return gate.Refused("id", "the replica does not have the share's %s, so that the wrong people could use its files; nothing was stopped: `tarn replica show %s` says why",
-			strings.Join(seen.GetDifferingProperties(), ", "), target.GetId())
-	case s.sourceRolledBack(target):
-		return gate.Refused("id", "nothing was stopped: %s", reconcile.RollbackAdvice(s.State.View().Promotable(target)))
+	}
+	if why := s.newJudge(v).Refusal(share, target, force, who.IsOperator()); why != "" {
+		return gate.Refused("id", "%s", why)
 	}
 	return nil
+}
+
+func (c *core) newJudge(v *raftfsm.View) reconcile.Judge {
+	return reconcile.NewJudge(c.Policy, v, c.Soft.Snapshot(time.Now(), c.Leases))
 }
 
 // sourceRolledBack reports whether the copy has newer data than the active replica. Such a copy must

@@ -53,7 +53,7 @@ func (c *core) replicaWithObservation(v *raftfsm.View, who gate.Caller, r *tarnv
 
 func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed *tarnv1.ReplicaObservation) *tarnv1.Replica {
 	out := v.ExpandReplica(r)
-	out.Observed = observed
+	out.Observed, out.Pins = observed, nil
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if out.Integrity = proto.CloneOf(v.IntegrityOf(r)); !who.IsOperator() {
 		if hideHost(out); out.GetIntegrity() != nil {
@@ -66,7 +66,7 @@ func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed
 // hideHost clears all fields of r that name hosts, pools or datasets.
 func hideHost(r *tarnv1.Replica) {
 	r.Host, r.HostId, r.Pool, r.ManagedFrom, r.Dataset = "", "", "", "", ""
-	r.Container, r.WantedDataset = "", ""
+	r.Container, r.WantedDataset, r.QueuedPromotion = "", "", nil
 	if r.GetShareServer() != nil {
 		r.ShareServer.Id = ""
 	}

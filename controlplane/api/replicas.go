@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -81,6 +82,8 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		siblings = slices.DeleteFunc(siblings, func(r *tarnv1.Replica) bool {
 			return r.GetId() == req.GetReplaces() || raftfsm.SlotOf(share, r.GetId()) == nil
 		})
+	} else if err := nameHeir(v, verb); err != nil {
+		return nil, nil, err
 	}
 	onlyHost, err := placeOf(v, "only_host", req.GetOnlyHost(), cmp.Or(req.GetFromDataset(), req.GetDataset()))
 	if err != nil {
@@ -100,6 +103,21 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		OnePath:          raftfsm.HasOnePath(share) && !raftfsm.IsLocalCopy(verb.GetReplica()),
 		Unreachable:      v.Unreachable(share),
 	}, nil
+}
+
+// nameHeir marks a new replica as the one that a drain would make for the replica in verb.Replaces, if that is set.
+func nameHeir(v *raftfsm.View, verb *raftv1.CreateReplica) error {
+	old, _ := v.Replica(verb.GetReplaces())
+	switch {
+	case verb.GetReplaces() == "":
+		return nil
+	case old.GetShareId() != verb.GetReplica().GetShareId() || raftfsm.MayBeAway(old):
+		return gate.Refused("replaces", "has to be a replica of this share, and neither an off-site nor a local copy")
+	}
+	metadata := map[string]string{schedule.ReplacesKey: old.GetId()}
+	maps.Copy(metadata, verb.GetReplica().GetMetadata())
+	verb.Replaces, verb.Replica.Metadata, verb.Replica.Keep = "", metadata, cmp.Or(verb.GetReplica().GetKeep(), old.GetKeep())
+	return nil
 }
 
 // activeOf returns the replica that a new one would follow.

@@ -27,7 +27,7 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	leader, addr, term := c.Cluster.Leader()
 	out := &tarnv1.ClusterStatus{ClusterId: c.ClusterID, LeaderId: leader, LeaderAddress: addr, Term: term, AppliedIndex: v.Index(), AnsweredBy: c.NodeID, Version: c.Version}
 	in := problem.Input{View: v, Who: who, Leads: c.checkLeading() == nil, Soft: c.Soft, Leases: c.Leases, Policy: c.Policy, Serving: c.serving(v, who)}
-	if who.Grant != gate.Operator {
+	if in.Unsure = c.Quorum.Unsure(); who.Grant != gate.Operator {
 		return in, out
 	}
 	servers, _ := (&operators{core: c}).raftServers() // both are nil while the node is stopping

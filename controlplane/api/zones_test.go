@@ -122,3 +122,40 @@ func TestLostZoneIsOneProblem(t *testing.T) {
 		t.Error(s.Fencing(share), err)
 	}
 }
+
+func TestOneCallEvacuates(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	op := s.Operator()
+	share, owner, target := s.loseOwner(op)
+	s.report(owner, -aLongTest)
+	s.MarkInSync(target.GetId())
+	s.Soft.Report(&tarnv1.ReportRequest{HostId: target.GetHostId(), SessionId: "just started", Sequence: 1}, time.Now().Add(aLongTest))
+	var ids []string
+	for range 2 {
+		answer, err := op.Hosts.Evacuate(t.Context(), &tarnv1.MoveSharesRequest{HostId: owner.GetHostId()})
+		if err != nil || len(answer.GetMoves()) != 1 || !strings.Contains(answer.GetMoves()[0].GetDetail(), "is not ready") {
+			t.Fatal(answer, err)
+		}
+		ids = append(ids, answer.GetMoves()[0].GetMove().GetId())
+	}
+	if target, _ = s.FSM.View().Replica(target.GetId()); ids[0] != ids[1] || target.GetQueuedPromotion().GetOpId() != ids[0] || s.Fencing(share).GetPreparing() != nil {
+		t.Errorf("the moves are %v, and the target has %v", ids, target.GetQueuedPromotion())
+	}
+}
+
+func TestMaintenanceIsOneWarning(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	s.AddHost("one", "az1")
+	ids := []string{s.AddHost("two", "az2"), s.AddHost("three", "az2")}
+	if _, err := s.Operator().Hosts.Evacuate(t.Context(), &tarnv1.MoveSharesRequest{Zone: "az2"}); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range ids {
+		s.markDown(id)
+	}
+	if all := s.problems(); len(all) != 1 || all[0].GetSeverity() != tarnv1.Severity_SEVERITY_WARNING || !strings.Contains(all[0].GetText(), "three (evacuated), two (evacuated)") {
+		t.Errorf("the problems are %v", all)
+	}
+}

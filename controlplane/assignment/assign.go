@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"tarn/controlplane/schedule"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -111,8 +110,10 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		KeepsEarlier:     r.GetKeepsEarlier(),
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
-		ListStates:       f.listsStates(),
+		RemovalCheck:     r.GetRemovalCheck(),
+		Pins:             r.GetPins(),
 	}
+	f.fillProof(a, r)
 	if raftfsm.IsSource(f.share, r) {
 		a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
 	} else if raftfsm.IsBackup(f.share) {
@@ -205,19 +206,6 @@ func (f *facts) fillPromotion(a *tarnv1.Assignment, r *tarnv1.Replica) {
 			a.FinalGuid = fencing.GetFinalGuid()
 		}
 	}
-}
-
-// listsStates reports whether one of the share's replicas may be about to go, so that the leader has to compare their
-// histories. A member goes by its group, and has a third replica then.
-func (f *facts) listsStates() bool {
-	replicas := f.replicas
-	if f.group != nil && len(replicas) > 2 {
-		replicas = f.view.ReplicasOfShare(f.group.GetId())
-	}
-	return slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool {
-		old := r.GetMetadata()[schedule.ReplacesKey]
-		return raftfsm.IsExtra(r) || old != "" && slices.ContainsFunc(replicas, func(o *tarnv1.Replica) bool { return o.GetId() == old })
-	})
 }
 
 // wantedSize returns the dataset's quota in GiB. A pending shrink applies to the active replica alone,
@@ -320,6 +308,7 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 			peer := &tarnv1.Peer{ReplicaId: p.GetId(), HostId: p.GetHostId()}
 			if owner && p.GetShareId() == r.GetShareId() {
 				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), extraspec.Keep(f.share, p), p.GetHeadGuid()
+				peer.Inherits = f.inherits(p)
 				if peer.MayRest, peer.Offsite = raftfsm.MayBeAway(p), raftfsm.IsOffsite(p); p.GetNoHistory() {
 					peer.HistorySince = p.GetCreatedAt()
 				}

@@ -60,13 +60,17 @@ func byReplica(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(
 // forShare returns the assignments of a host's replicas of one share.
 func forShare(view *raftfsm.View, hostID, shareID string) (out []*tarnv1.Assignment) {
 	share, ok := view.Share(shareID)
-	if host, _ := view.Host(hostID); !ok || raftfsm.IsBackup(share) && !raftfsm.KeepsBackups(host) {
+	host, _ := view.Host(hostID)
+	if !ok || raftfsm.IsBackup(share) && !raftfsm.KeepsBackups(host) {
 		return nil
 	}
 	f := gather(view, share)
 	for _, r := range f.replicas {
 		if r.GetHostId() == hostID {
 			a := f.assignment(r)
+			if a.GetRole() == tarnv1.Role_ROLE_DELETING && a.GetRemovalCheck() != nil && !raftfsm.ChecksRemovals(host) {
+				continue // the agent would destroy the dataset unchecked
+			}
 			a.TakesOrphan = raftfsm.Managing(r.GetStatus()) && Unassigned(view, r.GetManagedFrom())
 			out = append(out, a)
 		}

@@ -26,6 +26,7 @@ type Snapshot struct {
 
 	replicas  replicaTable
 	began     map[moment]time.Time
+	arrivals  map[string]arrival
 	lastGrant func(hostID string) time.Time
 }
 
@@ -182,6 +183,7 @@ func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 		KeyFile:       r.Report.GetKeyFile(),
 		History:       r.Report.GetHistory(),
 		LeftOut:       r.Report.GetTree().GetLeftOut(),
+		OutvotedFiles: r.Report.GetMirror().GetOutvotedFiles(),
 
 		KeyFileMissing:      r.Report.GetKeyFileMissing(),
 		DifferingProperties: r.Report.GetDifferingProperties(),

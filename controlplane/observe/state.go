@@ -53,6 +53,7 @@ type State struct {
 	asked     map[string]*asked // by id of the inquiry
 	others    map[string]time.Time
 	refused   map[string]*tarnv1.Host // by the identity of the agent
+	arrivals  map[string]arrival      // by host
 	lags      *LagHistory
 	changed   chan struct{}
 }
@@ -69,6 +70,7 @@ type HostSeen struct {
 	Full                bool
 	FenceClass          tarnv1.FenceClass
 	FenceTrouble        string
+	FenceFailure        *tarnv1.FenceFailure
 	AssignmentsRevision uint64
 	Pools               map[string]*tarnv1.PoolReport
 	// LostPools has, for each pool that is gone or suspended, when that was first reported.
@@ -156,6 +158,7 @@ func (s *State) reset(since time.Time) {
 	s.onHost = make(map[string]map[string]struct{})
 	s.began = make(map[moment]time.Time)
 	s.stonith = make(map[string]StonithResult)
+	s.arrivals = make(map[string]arrival)
 	s.others = make(map[string]time.Time)
 	s.refused = make(map[string]*tarnv1.Host)
 	s.lags, s.turns = newLagHistory(), turns{byHost: map[string]time.Time{}}
@@ -199,6 +202,9 @@ func (s *State) Report(req *tarnv1.ReportRequest, now time.Time) (wantFull bool)
 	if old != nil && req.GetSequence() <= old.sequence {
 		return !old.Full
 	}
+	if s.arrivals[req.GetHostId()].session == req.GetSessionId() {
+		delete(s.arrivals, req.GetHostId())
+	}
 	host := newHostSeen(old, req, now)
 	if host.BackAt = now; old != nil && now.Sub(old.At) <= s.cfg.TTL && len(host.LostPools) >= len(old.LostPools) {
 		host.BackAt = old.BackAt
@@ -226,7 +232,7 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 	h := &HostSeen{
 		HostID: req.GetHostId(), SessionID: req.GetSessionId(), At: now, Full: req.GetFull(),
 		FenceClass: req.GetFenceClass(), FenceTrouble: req.GetFenceTrouble(), AssignmentsRevision: req.GetAssignmentsRevision(), sequence: req.GetSequence(),
-		Pools: make(map[string]*tarnv1.PoolReport), Purges: req.GetPurges(), Gossip: req.GetGossip(),
+		Pools: make(map[string]*tarnv1.PoolReport), Purges: req.GetPurges(), Gossip: req.GetGossip(), FenceFailure: req.GetFenceFailure(),
 		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(), HeldOrders: req.GetHeldOrders(), OverdueBackup: req.GetOverdueBackup(),
 	}
 	if req.GetOrphansKnown() {
@@ -410,7 +416,7 @@ func (s *State) Snapshot(now time.Time, leases *Leases) *Snapshot {
 	out := &Snapshot{
 		Now: now, Since: s.since, TTL: s.cfg.TTL, ReportInterval: s.cfg.ReportInterval,
 		Hosts: maps.Clone(s.hosts), replicas: replicaTable{s.replicas.tree.Clone()},
-		Stonith: maps.Clone(s.stonith), began: maps.Clone(s.began),
+		Stonith: maps.Clone(s.stonith), began: maps.Clone(s.began), arrivals: maps.Clone(s.arrivals),
 	}
 	if leases != nil {
 		out.lastGrant = leases.snapshot()

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"tarn/controlplane/assignment"
+	"tarn/controlplane/reconcile"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -166,4 +168,15 @@ func (t *tally) observation(s *tarnv1.Share, r *tarnv1.Replica) *tarnv1.ReplicaO
 		t.observed, t.seen = r, t.Soft.Of(s, r, t.now)
 	}
 	return t.seen
+}
+
+// checkStandby adds a problem for a served share with automatic failover that could not fail over now.
+func (t *tally) checkStandby(s *tarnv1.Share, serving *tarnv1.Serving) {
+	if !t.Leads || serving.GetState() != tarnv1.ServingState_SERVING_STATE_SERVED || extraspec.AutoFailover(s.GetExtraSpecs()) == 0 {
+		return
+	}
+	if why := reconcile.NewJudge(t.Policy, t.View, t.heard()).Unready(s); why != "" {
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_UNREADY, about: aboutShare(s), command: "tarn replica list --share " + s.GetId()},
+			"%s could not fail over now if its host were lost: %s. See `tarn replica list --share %s`.", t.shareText(s), ended(why), t.shareRef(s))
+	}
 }

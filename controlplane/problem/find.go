@@ -20,7 +20,9 @@ type Input struct {
 	View *raftfsm.View
 	Who  gate.Caller
 	// Leads is false on followers, which receive no reports.
-	Leads  bool
+	Leads bool
+	// Unsure means that this is one of two servers, and does not know whether the other has taken over.
+	Unsure bool
 	Soft   *observe.State
 	Leases *observe.Leases
 	Policy reconcile.Policy
@@ -80,6 +82,7 @@ func (t *tally) checkAll() {
 	v, who := t.View, t.Who
 	switch who.Grant {
 	case gate.Operator:
+		t.checkMaintenance()
 		t.findLostZones()
 		t.checkMachines()
 		t.checkShares(v.Shares())
@@ -111,6 +114,8 @@ type tally struct {
 	// zones has the hosts of each zone, and lost the zones that are down. Only operators get them.
 	zones map[string][]*tarnv1.Host
 	lost  map[string]*lostZone
+	// resting has the hosts that are away for maintenance, by id. Only operators get them.
+	resting map[string]*tarnv1.Host
 	// divergent is the newest of the divergent copies so far that need a person, and divergents their number.
 	divergent  *tarnv1.DivergentCopy
 	divergents int
@@ -134,6 +139,7 @@ func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
 		t.checkShare(s)
 		t.checkServing(s, serving)
 		t.checkCopies(s, replicas)
+		t.checkStandby(s, serving)
 		t.noteLoneShare(s, replicas)
 		for _, r := range replicas {
 			t.checkReplica(s, r, serving)
@@ -153,7 +159,7 @@ type finding struct {
 }
 
 func (t *tally) addProblem(f finding, format string, args ...any) {
-	if t.followsFromZone(f) {
+	if t.followsFromMaintenance(f) || t.followsFromZone(f) {
 		return
 	}
 	if once := (groupProblem{t.group, f.kind}); t.group != "" {

@@ -90,6 +90,13 @@ func (t *tally) checkHostReport(h *tarnv1.Host, seen *observe.HostSeen) {
 	of := func(kind tarnv1.ProblemKind, command string) finding {
 		return finding{kind: kind, about: aboutHost(h), command: command}
 	}
+	if e := seen.FenceFailure; e != nil {
+		f, state := of(tarnv1.ProblemKind_PROBLEM_KIND_FENCE_FAILED, "tarn runbook TarnFenceFailed"), "That is over, but can happen again"
+		if f.since = e.GetAt(); e.GetLasts() {
+			state = "It may still take writes"
+		}
+		t.addProblem(f, "host %s could not stop %s at the end of its lease: %s. %s. See `%s`.", name, e.GetDataset(), ended(e.GetError()), state, f.command)
+	}
 	if seen.FenceTrouble != "" {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_FENCE_DEGRADED, "tarn runbook fence-class"),
 			"the fence of host %s is weaker than configured: %s. See `tarn runbook fence-class`.", name, ended(seen.FenceTrouble))

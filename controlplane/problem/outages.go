@@ -136,6 +136,8 @@ func (o *outage) remedy() (advice, command string) {
 			command = "tarn replica promote " + o.local + " --force --reason 'its pool is lost' --wait"
 		}
 		return "Repair or import the pool, or run `" + command + "`. If the pool has another name now, run `tarn setup --reclaim NEW --was OLD` on the host", command
+	case o.host.GetEvacuated():
+		return "Its evacuation was not complete: start it, or see `tarn runbook maintenance`", "tarn runbook maintenance"
 	case raftfsm.MayStand(o.first):
 		command = "tarn takeover --" + o.host.GetName() + "-is-off"
 		return "Start it, or make sure that it is off and run `" + command + "`", command

@@ -83,6 +83,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	}
 	t.checkRulesAndSnapshots(s, r, report)
 	t.checkDurability(s, r, report)
+	t.checkOutvoted(s, r, report)
 	if host, _ := t.View.Host(r.GetHostId()); raftfsm.IsBackup(s) && !raftfsm.IsMember(s) && !raftfsm.KeepsBackups(host) {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn host list", code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED}
 		t.addProblem(f, "%s is not updated: the agent of its host is too old for backups. Upgrade tarn there; `tarn host list` shows the versions.", t.replicaText(s, r))
@@ -107,6 +108,19 @@ func (t *tally) checkDurability(s *tarnv1.Share, r *tarnv1.Replica, report *tarn
 		advice = "Run `" + f.command + "` on " + host.GetName() + "; it needs OpenZFS 2.2"
 	}
 	t.addProblem(f, "%s can lose acknowledged writes in a power cut: its pool lacks the feature zilsaxattr, or has refused sync=always. %s.", t.replicaText(s, r), advice)
+}
+
+// checkOutvoted adds a problem for a brick that has saved files from a heal.
+func (t *tally) checkOutvoted(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
+	n := report.GetMirror().GetOutvotedFiles()
+	if n == 0 {
+		return
+	}
+	f, advice := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_FILES_OUTVOTED, about: aboutReplica(s, r), command: "tarn runbook TarnFilesOutvoted"}, "Ask the operator"
+	if host, _ := t.View.Host(r.GetHostId()); t.Who.IsOperator() {
+		advice = "Look into " + report.GetMountpoint() + "/outvoted on " + host.GetName() + ", and see `" + f.command + "`"
+	}
+	t.addProblem(f, "%s has %s: a heal has taken writes out of the share that no other replica may have. %s.", t.replicaText(s, r), display.Plural(int(n), "outvoted file"), advice)
 }
 
 // lastReport returns the last report about a replica, or nil if its host is silent or has restarted

@@ -40,11 +40,10 @@ func HostsByZone(v *raftfsm.View) map[string][]*tarnv1.Host {
 // problems, and the only zone of a cluster has nowhere to fail over to.
 func (t *tally) findLostZones() {
 	down := func(h *tarnv1.Host) bool {
-		seen, heard := t.Soft.Host(h.GetId())
-		return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN || heard && !seen.Unreachable.IsZero()
+		return t.isDown(h) && t.resting[h.GetId()] == nil
 	}
 	reports := func(h *tarnv1.Host) bool {
-		return !down(h) && (!t.Leads || t.Soft.Punctual(h.GetId(), t.now.Add(-time.Second)))
+		return !t.isDown(h) && (!t.Leads || t.Soft.Punctual(h.GetId(), t.now.Add(-time.Second)))
 	}
 	t.zones, t.lost = HostsByZone(t.View), map[string]*lostZone{}
 	for name, hosts := range t.zones {
@@ -54,18 +53,28 @@ func (t *tally) findLostZones() {
 	}
 }
 
+// isDown reports whether a host is down or unreachable.
+func (t *tally) isDown(h *tarnv1.Host) bool {
+	seen, heard := t.Soft.Host(h.GetId())
+	return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN || heard && !seen.Unreachable.IsZero()
+}
+
+// isAbout reports whether a problem is the absence of a host, or of the control-plane node on its machine.
+func (f finding) isAbout(h *tarnv1.Host) bool {
+	if ip, _, err := net.SplitHostPort(f.about.GetName()); f.about.GetKind() == tarnv1.ResourceKind_RESOURCE_KIND_NODE {
+		return err == nil && strings.HasPrefix(h.GetAddress(), net.JoinHostPort(ip, ""))
+	}
+	return (f.kind == tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN || f.kind == tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE) && h.GetId() == f.about.GetId()
+}
+
 // followsFromZone reports whether a lost zone explains a problem, and counts it there.
 func (t *tally) followsFromZone(f finding) bool {
 	if len(t.lost) == 0 {
 		return false
 	}
 	switch id := f.about.GetId(); f.about.GetKind() {
-	case tarnv1.ResourceKind_RESOURCE_KIND_HOST:
-		return (f.kind == tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN || f.kind == tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE) &&
-			t.lostHost(func(h *tarnv1.Host) bool { return h.GetId() == id })
-	case tarnv1.ResourceKind_RESOURCE_KIND_NODE:
-		ip, _, err := net.SplitHostPort(f.about.GetName())
-		return err == nil && t.lostHost(func(h *tarnv1.Host) bool { return strings.HasPrefix(h.GetAddress(), net.JoinHostPort(ip, "")) })
+	case tarnv1.ResourceKind_RESOURCE_KIND_HOST, tarnv1.ResourceKind_RESOURCE_KIND_NODE:
+		return t.lostHost(f.isAbout)
 	case tarnv1.ResourceKind_RESOURCE_KIND_SHARE:
 		s, _ := t.View.Share(id)
 		return t.countInZone(f.kind, s, t.causes(f.kind, s)...)
@@ -100,7 +109,8 @@ func (t *tally) lostHost(fits func(*tarnv1.Host) bool) bool {
 func (t *tally) causes(kind tarnv1.ProblemKind, s *tarnv1.Share) []*tarnv1.Replica {
 	id := s.GetFencing().GetOwnerReplicaId()
 	switch kind {
-	case tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, tarnv1.ProblemKind_PROBLEM_KIND_SHARED_ZONE:
+	case tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, tarnv1.ProblemKind_PROBLEM_KIND_SHARED_ZONE,
+		tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_UNREADY:
 		return t.View.ReplicasOfShare(s.GetId())
 	case tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST:
 		if id = s.GetLosses()[0].GetReplicaId(); len(s.GetLosses()) > 1 || t.View.IsCertain(s, s.GetLosses()[0]) {

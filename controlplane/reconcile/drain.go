@@ -10,7 +10,6 @@ import (
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
 	"tarn/internal/display"
-	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -25,11 +24,11 @@ type Drain struct {
 }
 
 // PreviewDrain returns the state of a drain. It uses the given record of the host in place of the stored one, so it
-// also serves a drain that has not begun.
-func PreviewDrain(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host) (out Drain) {
-	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, supposed: host}
-	out.Blockers = r.pendingDeletions(host.GetId())
-	out.Obstacles = slices.Clone(out.Blockers)
+// also serves a drain that has not begun. The reports have no snapshot lists then, so lists has them by replica.
+func PreviewDrain(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host, lists map[string]*tarnv1.SnapshotList) (out Drain) {
+	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, supposed: host, lists: lists}
+	out.Obstacles, out.Blockers = r.pendingDeletions(host.GetId())
+	out.Blockers = slices.Concat(out.Obstacles, out.Blockers)
 	shares := map[string]bool{}
 	for rep := range view.ReplicasOnHost(host.GetId()) {
 		shares[rep.GetShareId()] = true
@@ -60,14 +59,33 @@ func (d *Drain) add(l *layout, s step) {
 	if s.action == actCreate {
 		l.charge(s.site)
 	}
-	if why := l.keepsOwnHistory(s.old); why != "" && !s.stuck {
-		s.why, s.stuck = l.blockedByHistory(s.old, why).why, true
+	if l.lists != nil && !s.stuck {
+		if last := l.lastStep(s.old); last.why != nil {
+			s.why, s.stuck = last.why, last.stuck
+		}
 	}
 	d.Moves = append(d.Moves, l.describe(s))
 }
 
-// pendingDeletions returns a blocker for each replica that is already replaced, but that its host does not delete.
-func (r *round) pendingDeletions(hostID string) (out []string) {
+// lastStep predicts the step for a drained replica once its heir is in sync. The heir of a copy gets no snapshot that
+// the active replica lacks.
+func (l *layout) lastStep(rep *tarnv1.Replica) step {
+	switch {
+	case raftfsm.Mirrored(l.share.Share) || rep == l.owner && l.lost(rep):
+		return step{}
+	case rep == l.owner:
+		return l.awaitLaggards(nil)
+	}
+	s := l.prove(rep)
+	if s.action == actOrphan {
+		s.why = errors.New("its dataset stays as an orphan, since its host cannot list the snapshots")
+	}
+	return s
+}
+
+// pendingDeletions returns a sentence for each replica that is already replaced, but that its host does not delete. Those
+// in waits need no operator.
+func (r *round) pendingDeletions(hostID string) (out, waits []string) {
 	_, silent := r.hostSilence(hostID)
 	for rep := range r.view.ReplicasOnHost(hostID) {
 		switch _, poolLost := r.poolLost(rep); {
@@ -78,9 +96,16 @@ func (r *round) pendingDeletions(hostID string) (out []string) {
 			out = append(out, fmt.Sprintf("replica %s is replaced, and waits for %s, which is not heard of: `tarn replica delete %[1]s --force` does not wait for it", rep.GetId(), r.hostName(rep)))
 		case rep.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING:
 			out = append(out, fmt.Sprintf("replica %s is replaced, and its host cannot delete it: `tarn replica show %[1]s` says why", rep.GetId()))
+		case rep.GetRemovalCheck() != nil:
+			share, _ := r.view.Share(rep.GetShareId())
+			if l := r.layoutOf(r.facts(share)); l != nil {
+				if _, s := l.checkRemoval(rep); s.why != nil {
+					waits = append(waits, fmt.Sprintf("replica %s is replaced, and its last check %v", rep.GetId(), s.why))
+				}
+			}
 		}
 	}
-	return out
+	return out, waits
 }
 
 func draining(h *tarnv1.Host) bool {
@@ -227,11 +252,11 @@ func (e nowhere) Unwrap() error { return e.cause }
 func (l *layout) handOver(heir *tarnv1.Replica) step {
 	share, f := l.share.Share, l.share.fencing
 	cancelled := f.GetOpId() != "" && f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
-	switch unreachable := l.view.ReplicaUnreachable(share, heir); {
-	case unreachable != "":
-		return l.blocked("waits for replica %s, which takes over: %s", heir.GetId(), unreachable)
-	case extraspec.Encrypted(share.GetExtraSpecs()) && !l.hasKey(heir):
-		return l.blocked("waits for its key: copy the key file to the host of replica %s, which takes over", heir.GetId())
+	switch bars := l.flawsOf(l.share, heir) & forMove.bars(); {
+	case bars != 0:
+		s := l.waits("for replica %s, which takes over: %s", heir.GetId(), l.advise(l.share, heir, bars))
+		s.stuck = bars&forMove.forbids != 0
+		return s
 	case l.endsAddress(heir, ""):
 		return l.keepsAddress()
 	case share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING:
@@ -239,7 +264,7 @@ func (l *layout) handOver(heir *tarnv1.Replica) step {
 	case l.inDrainPause(f) && (l.target(l.owner) == nil || cancelled): // an operator waits for a drain with a target
 		return step{why: fmt.Errorf("waits until %s have passed since its last promotion", l.policy.DrainPause)}
 	}
-	return step{action: actPromote}
+	return cmp.Or(l.awaitLaggards(heir), step{action: actPromote})
 }
 
 // endsAddress reports whether a move of the owner to a replica or zone would cost the share its service address
@@ -263,12 +288,6 @@ func (l *layout) localCopiesStay() (steps []step) {
 		}
 	}
 	return steps
-}
-
-// hasKey reports whether the replica's host has reported the share's encryption key as available.
-func (r *round) hasKey(rep *tarnv1.Replica) bool {
-	seen := r.obs.Replica(rep)
-	return seen != nil && seen.Report.GetKeyState() == tarnv1.KeyState_KEY_STATE_AVAILABLE
 }
 
 // inDrainPause reports whether the share's epoch changed within the last DrainPause. A cancelled

@@ -6,6 +6,7 @@ import (
 	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // A drain with a target replaces one host by another. A replica waits if the target has no room for it. It goes to
@@ -54,9 +55,10 @@ func (r *round) givenUp(hostID string) bool {
 // finishGivenUp removes the share's replicas that only wait for a given-up host to delete them.
 func (r *round) finishGivenUp(s *shareFacts) {
 	for _, rep := range s.replicas {
-		if deleting(rep) && r.givenUp(rep.GetHostId()) && rep.GetId() != s.owner() && !s.holdsBack(rep) {
+		if deleting(rep) && rep.GetRemovalCheck() == nil && r.givenUp(rep.GetHostId()) && rep.GetId() != s.owner() && !s.holdsBack(rep) {
 			r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
 				Id: rep.GetId(), ExpectedRevision: rep.GetRevision(), Force: true,
+				Automatic: rep.GetReplaced() && !raftfsm.Mirrored(s.Share) && r.view.CommandVersion() >= raftfsm.Version12, // it was to be put aside
 			}}})
 		}
 	}

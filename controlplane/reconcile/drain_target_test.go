@@ -17,7 +17,7 @@ func replacement(host string, target *tarnv1.DrainTarget) *raftv1.Command {
 
 func (w *world) drainObstacles(name string) []string {
 	h, _ := w.fsm.View().Host(name)
-	obstacles := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h).Obstacles
+	obstacles := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h, nil).Obstacles
 	return obstacles
 }
 
@@ -74,9 +74,7 @@ func TestLostHostIsGivenUpOnlyByForce(t *testing.T) {
 // TestDrainWithTargetKeepsTheLongerHistory, also if the target has the active replica.
 func TestDrainWithTargetKeepsTheLongerHistory(t *testing.T) {
 	w := copiedWorld(t)
-	for name, h := range w.hosts {
-		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42, "c": 30}[name]}}
-	}
+	w.giveOldStates(map[string]uint64{"a": 30, "b": 42})
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: w.replicaOn("s", "b").GetId(), Keep: "1825d:30d"}}})
 	w.run(time.Minute)
 	w.must(replacement("b", &tarnv1.DrainTarget{HostId: "a", Force: true}))
@@ -89,9 +87,7 @@ func TestDrainWithTargetKeepsTheLongerHistory(t *testing.T) {
 // TestForceEndsWhenTheHostIsBack: its next outage must not cost the history that only it has.
 func TestForceEndsWhenTheHostIsBack(t *testing.T) {
 	w := copiedWorld(t)
-	for name, h := range w.hosts {
-		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42, "c": 30}[name]}}
-	}
+	w.giveOldStates(map[string]uint64{"a": 30, "b": 42})
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: w.replicaOn("s", "b").GetId(), Keep: "1825d:30d"}}})
 	w.hosts["b"].cut, w.hosts["c"].cut = true, true
 	w.run(time.Minute)

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -45,9 +46,13 @@ type failoverChoice struct {
 	reason string
 }
 
+// failsOverItself reports whether a share has automatic failover, and is in a state in which one may begin.
+func (s *shareFacts) failsOverItself() bool {
+	return extraspec.AutoFailover(s.GetExtraSpecs()) > 0 && !raftfsm.IsMember(s.Share) && s.hasSecondaries() && !s.fenced() && !raftfsm.Unsettled(s.Share)
+}
+
 func (r *round) chooseFailover(s *shareFacts) failoverChoice {
-	maxAge := extraspec.AutoFailover(s.GetExtraSpecs())
-	if maxAge == 0 || raftfsm.IsMember(s.Share) || !s.hasSecondaries() || s.fenced() || raftfsm.Unsettled(s.Share) {
+	if !s.failsOverItself() {
 		return failoverChoice{}
 	}
 	owner, ok := r.view.Replica(s.owner())
@@ -55,25 +60,35 @@ func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 	case !ok || r.inDrainPause(s.fencing) && s.cancelledItself():
 		return failoverChoice{}
 	case r.ownerPoolStaysLost(s):
-		return r.chooseAfterPoolLoss(s, owner, maxAge)
-	case !r.silent(owner.GetHostId()):
+		return r.chooseAfterPoolLoss(s, owner)
+	case !r.silent(owner.GetHostId()) || r.arriving(owner):
 		return failoverChoice{}
 	}
+	return r.chooseAfterHostLoss(s)
+}
+
+// arriving reports whether the host of a replica has just started, and asks to be let in.
+func (r *round) arriving(rep *tarnv1.Replica) bool {
+	return r.obs.Arriving(rep.GetHostId(), r.policy.Wait(r.view))
+}
+
+// chooseAfterHostLoss is chooseFailover for an owner whose host is silent.
+func (r *round) chooseAfterHostLoss(s *shareFacts) failoverChoice {
 	if raftfsm.MayStand(s.Share) {
 		return failoverChoice{reason: "that host may still serve the share, as it does in a cluster without a third vote. An operator can take over when it is off"}
 	}
-	if !r.provable(s, owner.GetHostId()) {
+	if !r.provable(s, s.replica(s.owner()).GetHostId()) {
 		return failoverChoice{reason: "nothing on that host ends its writes, and no STONITH command is configured for it. An operator can promote and attest that it is off"}
 	}
-	return r.bestTarget(s, maxAge)
+	return r.bestTarget(s)
 }
 
 // chooseAfterPoolLoss is chooseFailover for an owner whose host reports but has lost its pool.
-func (r *round) chooseAfterPoolLoss(s *shareFacts, owner *tarnv1.Replica, maxAge time.Duration) failoverChoice {
+func (r *round) chooseAfterPoolLoss(s *shareFacts, owner *tarnv1.Replica) failoverChoice {
 	if !r.leaseProves(owner.GetHostId()) {
 		return failoverChoice{reason: "the end of a lease on its host is no proof. An operator can switch that host off, and take over"}
 	}
-	choice := r.bestTarget(s, maxAge)
+	choice := r.bestTarget(s)
 	if choice.target != nil && !r.leaseEnds(s) {
 		return failoverChoice{} // wait until the owner has given up its standing right
 	}
@@ -99,56 +114,37 @@ func (r *round) provable(s *shareFacts, hostID string) bool {
 	return r.stonith(hostID) != nil || r.leaseEnds(s)
 }
 
-// bestTarget chooses the replica with the least lag at the last contact with the owner, provided that
-// lag is at most maxAge.
-func (r *round) bestTarget(s *shareFacts, maxAge time.Duration) failoverChoice {
+// bestTarget chooses the replica with the least lag at the last contact with the owner, among those that
+// tarn:auto_failover allows.
+func (r *round) bestTarget(s *shareFacts) (found failoverChoice) {
 	if r.awaitsReports(s) {
-		return failoverChoice{}
+		return found
 	}
-	found := failoverChoice{reason: "no other replica can take over"}
-	least := time.Duration(-1)
-	rank := func(rep *tarnv1.Replica, age time.Duration) time.Duration { // one that is recent enough comes first
-		if age > maxAge {
-			return age + time.Hour
-		}
-		return age + r.damagePenalty(s, rep)
-	}
+	maxAge, refusals := extraspec.AutoFailover(s.GetExtraSpecs()), ""
+	var best, least time.Duration = math.MaxInt64, math.MaxInt64
 	for _, rep := range s.replicas {
+		if rep.GetId() == s.owner() {
+			continue
+		}
 		age, known := r.behindAll(s, rep)
-		if known && (least < 0 || rank(rep, age) < rank(found.target, least)) {
-			least, found.target = age, rep
+		f := r.flawsOf(s, rep) | flawNotReady.when(!known)
+		if bars := f & forAutoFailover.bars(); bars != 0 {
+			refusals += fmt.Sprintf("; the copy in %s: %s", rep.GetAvailabilityZone(), r.whyNot(s, rep, bars))
+			continue
+		}
+		least = min(least, age)
+		if cost := age + forAutoFailover.penalty(s, f); age <= maxAge && cost < best {
+			best, found = cost, failoverChoice{rep, fmt.Sprintf("automatic: up to %s behind at the last contact, %s allowed", age.Round(100*time.Millisecond), maxAge)}
 		}
 	}
 	switch {
-	case found.target == nil:
-	case least > maxAge:
-		found = failoverChoice{reason: fmt.Sprintf("the best replica was up to %s behind at the last contact, and the share's type allows %s",
-			least.Round(100*time.Millisecond), maxAge)}
+	case found.target != nil:
+	case least < math.MaxInt64:
+		found.reason = fmt.Sprintf("the best replica was up to %s behind at the last contact, and the share's type allows %s", least.Round(100*time.Millisecond), maxAge)
 	default:
-		found.reason = fmt.Sprintf("automatic: up to %s behind at the last contact, %s allowed", least.Round(100*time.Millisecond), maxAge)
+		found.reason = "no other replica can take over" + refusals
 	}
 	return found
-}
-
-// canTakeOver reports whether a replica could serve if it were promoted, without losing a snapshot
-// that had been replicated.
-func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
-	report := s.report(rep.GetId())
-	host, _ := r.view.Host(rep.GetHostId())
-	_, poolLost := r.poolLost(rep)
-	switch {
-	case rep.GetId() == s.owner() || raftfsm.MayBeAway(rep) || raftfsm.ShownStatus(rep) != tarnv1.Status_STATUS_AVAILABLE || poolLost:
-		return false
-	case host.GetState() != tarnv1.HostState_HOST_STATE_UP || draining(host) || !r.obs.Heard(rep.GetHostId()):
-		return false
-	case !report.GetReady() && !Damaged(report) || report.GetHeadGuid() == 0 || report.GetObservedEpoch() != s.fencing.GetEpoch():
-		return false
-	case fatal(report):
-		return false
-	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.hasKey(rep), r.view.ReplicaUnreachable(s.Share, rep) != "":
-		return false
-	}
-	return !slices.ContainsFunc(s.lostSnapshots(report), (*tarnv1.LostSnapshot).GetReplicated)
 }
 
 // behindAtContact returns an upper bound for a replica's lag at the last contact with the owner's

@@ -32,7 +32,7 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 			r.cancel(s, p.GetOpId(), target.GetId(), "nobody else has agreed to it since "+clock(p.GetSince().AsTime()), " Promote again, and let somebody else repeat it.")
 		}
 		return true
-	case r.obstacle(s, target) != noObstacle, r.ownerSilent(s) && r.needsAttestation(s, p.GetAttestation()):
+	case r.obstacles(s, target) != 0, r.ownerSilent(s) && r.needsAttestation(s, p.GetAttestation()):
 		// Do not stop the owner for a promotion that could not complete.
 		if expired {
 			r.cancel(s, p.GetOpId(), target.GetId(), "it waited for "+r.forcedWaitsFor(s, target).Text, "")
@@ -111,7 +111,7 @@ func (r *round) forceInstead(s *shareFacts) (done bool) {
 func (r *round) mustForce(s *shareFacts, target *tarnv1.Replica) bool {
 	f := s.fencing
 	owner, ok := r.view.Replica(s.owner())
-	if !ok || !r.revocable(s) || r.obstacle(s, target) != noObstacle {
+	if !ok || !r.revocable(s) || r.obstacles(s, target) != 0 {
 		return false
 	}
 	host, late := owner.GetHostId(), r.timeUp(s)

@@ -1,14 +1,12 @@
 package reconcile
 
 import (
-	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/observe"
-	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -60,7 +58,9 @@ func Foresee(policy Policy, view *raftfsm.View, observed *observe.Snapshot, repl
 
 func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
 	var out Forecast
-	out.addObstacle(r.obstacle(s, target), "")
+	if f := r.ownFlaws(s, target) & forForce.bars(); f != 0 {
+		out.addObstacle(flawTexts[f.gravest()].obstacle, r.whyNot(s, target, f))
+	}
 	if s.report(target.GetId()) != nil {
 		// Use the same function that writes the loss report of a real promotion.
 		out.Loss = r.loss(r.asForced(s, target), unproved)
@@ -89,26 +89,8 @@ func (r *round) poolTakeoverEstimate(hostID string) (in time.Duration, missing t
 	return r.obs.ReportInterval + r.policy.Wait(r.view) + takeoverOverhead, missing
 }
 
-const noObstacle = tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_UNSPECIFIED
-
-// obstacleText says why a replica cannot take over; "" for noObstacle.
-var obstacleText = map[tarnv1.FailoverObstacle]string{
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA:    "it has no other replica",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_IS_ACTIVE:     "it is the active replica",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_BEING_REMOVED: "it is being removed",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN:     "its host is down",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED:  "its host has not said yet what it holds",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA:       "it has no data yet",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING:   "the share is encrypted, and its key is not on the replica's host, or does not fit",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED:  "its pool has found data that it cannot read",
-	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST:     "its pool is gone or suspended",
-}
-
-// addObstacle records o unless it is noObstacle. A non-empty text replaces its entry in obstacleText.
 func (f *Forecast) addObstacle(o tarnv1.FailoverObstacle, text string) {
-	if o != noObstacle {
-		f.Obstacle, f.Obstacles = cmp.Or(text, obstacleText[o]), append(f.Obstacles, o)
-	}
+	f.Obstacle, f.Obstacles = text, append(f.Obstacles, o)
 }
 
 // takeoverEstimate returns how long a forced promotion away from a silent host would take, and which
@@ -149,27 +131,7 @@ func (r *round) asForced(s *shareFacts, target *tarnv1.Replica) *shareFacts {
 	return &out
 }
 
-// obstacle returns why a replica could not take over even by force, or noObstacle.
-func (r *round) obstacle(s *shareFacts, target *tarnv1.Replica) tarnv1.FailoverObstacle {
-	report := s.report(target.GetId())
-	host, _ := r.view.Host(target.GetHostId())
-	_, silent := r.hostSilence(target.GetHostId())
-	_, poolLost := r.poolLost(target)
-	switch {
-	case target.GetId() == s.owner():
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_IS_ACTIVE
-	case deleting(target) || raftfsm.Unmanaging(target.GetStatus()):
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_BEING_REMOVED
-	case host.GetState() != tarnv1.HostState_HOST_STATE_UP || silent:
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN
-	case poolLost:
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST
-	case report == nil:
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED
-	case report.GetHeadGuid() == 0:
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA
-	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.hasKey(target):
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING
-	}
-	return noObstacle
+// obstacles returns the flaws with which one dataset could not take over even by force.
+func (r *round) obstacles(s *shareFacts, target *tarnv1.Replica) flaws {
+	return r.ownFlaws(s, target) & r.promotionPurpose(s, true).bars()
 }

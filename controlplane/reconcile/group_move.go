@@ -232,14 +232,12 @@ func (r *round) foreseeAll(s *shareFacts, target *tarnv1.Replica) Forecast {
 	return out
 }
 
-// behindAll is behindAtContact for the worst of a share and its members. known is false if one of them
-// cannot take over.
+// behindAll is behindAtContact for the worst of a share and its members.
 func (r *round) behindAll(s *shareFacts, rep *tarnv1.Replica) (worst time.Duration, known bool) {
 	worst, known = r.behindAtContact(s, rep)
-	known = known && r.canTakeOver(s, rep) && r.uncopied(s, rep) == nil
 	for m, beside := range r.takers(s, rep) {
 		age, measured := r.behindAtContact(m, beside)
-		worst, known = max(worst, age), known && measured && r.canTakeOver(m, beside)
+		worst, known = max(worst, age), known && measured
 	}
 	return worst, known
 }

@@ -82,9 +82,7 @@ func TestEarlyPruningIsToldOnce(t *testing.T) {
 
 func TestDrainKeepsTheOnlyLongHistory(t *testing.T) {
 	w := copiedWorld(t)
-	for name, h := range w.hosts {
-		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42, "c": 2}[name]}}
-	}
+	w.giveOldStates(map[string]uint64{"a": 2, "b": 42})
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: w.replicaOn("s", "b").GetId(), Keep: "1825d:30d"}}})
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: &raftv1.SetHostAdminState{
 		Id: "b", AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING,
@@ -99,7 +97,7 @@ func TestDrainKeepsTheOnlyLongHistory(t *testing.T) {
 	if w.replicaOn("s", "c").GetKeep() != "1825d:30d" || w.replicaOn("s", "b") == nil || len(blockers) != 1 || !strings.Contains(blockers[0], "has 40 more states") {
 		t.Errorf("its successor is %v; the drain waits for %q", w.replicaOn("s", "c"), blockers)
 	}
-	w.hosts["c"].adds = w.hosts["b"].adds
+	w.giveOldStates(map[string]uint64{"c": 42})
 	w.run(time.Minute)
 	if left := w.replicaOn("s", "b"); left != nil {
 		t.Errorf("its successor has as many states, and it is still %v", left)

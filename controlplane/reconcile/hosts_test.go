@@ -11,6 +11,7 @@ import (
 
 	"tarn/controlplane/assignment"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 func durationOf(d time.Duration) *durationpb.Duration { return durationpb.New(d) }
@@ -51,7 +52,11 @@ type simHost struct {
 	failing *tarnv1.ReplicaError
 	// adds are further fields of every replica's report.
 	adds *tarnv1.ReplicaReport
-	// adopted means that its datasets existed before their replicas.
+	// loses is the number of its next reports that do not arrive.
+	loses int
+	// orphans are the datasets whose records have gone.
+	orphans []*simReplica
+	// adopted means that its members have a snapshot from before their replicas.
 	adopted bool
 	// obstacle keeps it from purging divergent copies; "" for none.
 	obstacle string
@@ -82,6 +87,9 @@ type simReplica struct {
 	gone     bool
 	// sole are old states that its policy keeps, and that it does not send.
 	sole []uint64
+	// assigned is its last assignment, and challenge that of its removal check.
+	assigned  *tarnv1.Assignment
+	challenge uint64
 	// served: it has been the active replica. aside is the epoch whose writes it has put aside, or 0.
 	served bool
 	aside  uint64
@@ -141,6 +149,11 @@ func (h *simHost) act() {
 	for _, o := range host.GetPurges() {
 		report.Purges = append(report.Purges, &tarnv1.PurgeReport{Guid: o.GetGuid(), Gone: h.obstacle == "", Error: h.obstacle})
 	}
+	for id, r := range h.data {
+		if !assigned[id] && !h.w.restored && !r.gone {
+			h.orphans = append(h.orphans, r)
+		}
+	}
 	maps.DeleteFunc(h.data, func(id string, r *simReplica) bool { return !assigned[id] && !h.w.restored || r.gone })
 	for id, r := range h.data {
 		if !assigned[id] {
@@ -154,6 +167,10 @@ func (h *simHost) act() {
 	}
 	h.seq, h.heardAt = h.seq+1, h.w.now
 	report.Sequence = h.seq
+	if h.loses > 0 {
+		h.loses--
+		return
+	}
 	h.w.soft.Report(report, h.w.now)
 }
 
@@ -177,6 +194,9 @@ func (h *simHost) follow(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 	if a.GetEpoch() != r.epoch {
 		r.equalAt = time.Time{} // An agent knows no more of its lag under another epoch.
 	}
+	if r.assigned = a; a.GetRemovalCheck() == nil {
+		r.challenge = 0
+	}
 	switch a.GetRole() {
 	case tarnv1.Role_ROLE_ACTIVE:
 		h.serve(a, r)
@@ -185,7 +205,7 @@ func (h *simHost) follow(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 	case tarnv1.Role_ROLE_FENCED:
 		h.fence(a, r)
 	case tarnv1.Role_ROLE_DELETING:
-		r.gone = true
+		h.obeyDeletion(r)
 	case tarnv1.Role_ROLE_RELEASING:
 		r.gone = h.failing == nil
 	}
@@ -217,6 +237,7 @@ func (h *simHost) serve(a *tarnv1.Assignment, r *simReplica) {
 
 func (h *simHost) snapshot(r *simReplica) uint64 {
 	guid := h.w.newGUID()
+	h.w.taken[guid] = simSnapshot{at: h.w.now, parent: r.head()}
 	r.history, r.headAt, r.dirty = append(r.history, guid), h.w.now, false
 	return guid
 }
@@ -224,6 +245,9 @@ func (h *simHost) snapshot(r *simReplica) uint64 {
 func (h *simHost) prune(a *tarnv1.Assignment, r *simReplica) {
 	for _, s := range a.GetRemovedSnapshots() {
 		delete(r.snaps, s.GetSnapshotId())
+	}
+	if h.w.ledger != nil && h.w.now.UnixMilli()%10_000 == 0 {
+		h.w.thin(r)
 	}
 }
 
@@ -243,7 +267,7 @@ func (h *simHost) pull(a *tarnv1.Assignment, r *simReplica) {
 	if r.role == tarnv1.Role_ROLE_ACTIVE && h.w.detailed && (r.dirty || !slices.Contains(from.history, r.head())) {
 		r.aside = r.epoch
 	}
-	r.history, r.headAt, r.dirty = slices.Clone(from.history), from.headAt, false
+	r.history, r.headAt, r.dirty = h.w.received(r, from), from.headAt, false
 	maps.Copy(r.snaps, from.snaps) // what the source has no more stays until it is named
 	for _, s := range a.GetRemovedSnapshots() {
 		delete(r.snaps, s.GetSnapshotId())
@@ -294,10 +318,10 @@ func (h *simHost) describe(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Repl
 		out.DivergentCopies = []*tarnv1.DivergentCopy{{Guid: r.aside, Epoch: r.aside}}
 	}
 	if h.w.detailed {
-		out.History = &tarnv1.HistoryExtent{KeptStates: int32(len(r.sole)), ReceivedWhole: !h.adopted}
+		out.History = h.extent(r)
 	}
-	if h.w.detailed && a.GetListStates() {
-		out.History.List = &tarnv1.StateList{KeptGuids: slices.Concat(r.sole, r.history)}
+	if host, _ := h.w.fsm.View().Host(h.id); a.GetListStates() && raftfsm.ChecksRemovals(host) {
+		out.SnapshotList = h.list(r)
 	}
 	if r.head() != 0 {
 		out.HeadCreatedAt = timestamppb.New(r.headAt)

@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"cmp"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -38,16 +37,4 @@ func (r *round) newUpkeep(h *tarnv1.Host) (ends *timestamppb.Timestamp, changed 
 // Damaged reports whether ZFS names the dataset of a report as damaged.
 func Damaged(report *tarnv1.ReplicaReport) bool {
 	return report.GetDamaged() || report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
-}
-
-// damagePenalty returns the time by which a copy has to be newer than a sound one to be preferred in a failover.
-func (r *round) damagePenalty(s *shareFacts, rep *tarnv1.Replica) time.Duration {
-	unsound := r.view.Suspect(rep) || Damaged(s.report(rep.GetId()))
-	for m, beside := range r.takers(s, rep) {
-		unsound = unsound || Damaged(m.report(beside.GetId()))
-	}
-	if unsound {
-		return time.Hour
-	}
-	return 0
 }

@@ -176,11 +176,11 @@ func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Dura
 const proposalsAtOnce = 64
 
 // independent returns how many of the first commands may be applied in any order: at least one. New
-// replicas, automatic failovers and activations may, since none relies on another command of its round.
+// replicas, removal checks, pins, automatic failovers and activations may, since none relies on another command of its round.
 func independent(commands []*raftv1.Command) int {
 	commands = commands[:min(len(commands), proposalsAtOnce)]
 	n := slices.IndexFunc(commands, func(c *raftv1.Command) bool {
-		return c.GetCreateReplica() == nil && c.GetActivate() == nil && !c.GetPromoteReplica().GetAutomatic()
+		return c.GetCreateReplica() == nil && c.GetCheckRemoval() == nil && c.GetPinSnapshots() == nil && c.GetActivate() == nil && !c.GetPromoteReplica().GetAutomatic()
 	})
 	if n < 0 {
 		return len(commands)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -129,42 +128,35 @@ func (r *round) chooseTarget(s *shareFacts) ShareForecast {
 	if p := s.fencing.GetPreparing(); p != nil && !p.GetCancelled() {
 		return r.forecastRunning(s, p.GetOpId(), p.GetTargetReplicaId())
 	}
+	var best time.Duration
 	var refusals []string
 	var obstacles []tarnv1.FailoverObstacle
 	for _, rep := range s.atHome() {
 		if rep.GetId() == s.owner() {
 			continue
 		}
-		f := r.foreseeAll(s, rep)
-		if f.Obstacle == "" {
-			f.addObstacle(r.bulkFailoverObstacle(s, rep, f.Loss))
-		}
-		if f.Obstacle != "" {
-			refusals, obstacles = append(refusals, r.hostName(rep)+": "+f.Obstacle), append(obstacles, f.Obstacles...)
+		found := r.flawsOf(s, rep)
+		if flaw := (found & forHostFailover.bars()).gravest(); flaw != 0 {
+			why := r.whyNot(s, rep, flaw)
+			if flaw == flawLacksMember {
+				why = r.advise(s, rep, flaw)
+			}
+			refusals, obstacles = append(refusals, r.hostName(rep)+": "+why), append(obstacles, flawTexts[flaw].obstacle)
 			continue
 		}
-		if out.Target == nil || r.cost(s, rep, f.Loss) < r.cost(s, out.Target, out.Loss) {
-			out.Target, out.Forecast = rep, f
+		f := r.foreseeAll(s, rep)
+		if cost := f.Loss.GetKeptAge().AsDuration() + forHostFailover.penalty(s, found); out.Target == nil || cost < best {
+			out.Target, out.Forecast, best = rep, f, cost
 		}
 	}
 	switch {
 	case out.Target != nil:
 	case len(refusals) == 0:
-		out.addObstacle(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "")
+		out.addObstacle(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "it has no other replica")
 	default:
 		out.Obstacle, out.Obstacles = strings.Join(refusals, "; "), obstacles
 	}
 	return out
-}
-
-// cost ranks the replicas that could take over by the age of their data. A replica that clients could
-// not reach at the share's address wins only if it is newer by more than the RPO.
-func (r *round) cost(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) time.Duration {
-	age := loss.GetKeptAge().AsDuration() + r.damagePenalty(s, rep)
-	if r.view.ReplicaUnreachable(s.Share, rep) != "" {
-		age += s.GetRpo().AsDuration()
-	}
-	return age
 }
 
 // forecastRunning returns the forecast for a share whose promotion is already running. That promotion
@@ -184,23 +176,6 @@ func (r *round) forecastRunning(s *shareFacts, op, targetID string) ShareForecas
 	out.Target, out.OpID = target, op
 	out.Waits = WaitingFor(r.policy, r.view, r.obs, s.Share, true)
 	return out
-}
-
-// bulkFailoverObstacle returns why the failover of a whole host does not choose a replica, although an
-// operator could promote it for the single share.
-func (r *round) bulkFailoverObstacle(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) (tarnv1.FailoverObstacle, string) {
-	if rep.GetAvailabilityZone() == r.lostZone {
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SAME_ZONE, "it is in the same zone"
-	}
-	if m := r.uncopied(s, rep); m != nil {
-		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA, "member " + strconv.Quote(m.GetName()) + " has no copy there; `tarn group promote --force` goes without it"
-	}
-	for _, lost := range loss.GetLostSnapshots() {
-		if lost.GetReplicated() && r.replicaHolding(s, lost) != "" {
-			return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING, "it lacks snapshot " + cmp.Or(lost.GetName(), lost.GetSnapshotId()) + ", which another replica has"
-		}
-	}
-	return noObstacle, ""
 }
 
 func (r *round) hostName(rep *tarnv1.Replica) string {

@@ -45,8 +45,7 @@ func (r *round) poolFailoverDue(s *shareFacts) bool {
 	if p := s.fencing.GetPreparing(); p.GetConsent() != nil && !p.GetCancelled() {
 		return r.ownerPoolLost(s)
 	}
-	maxAge := extraspec.AutoFailover(s.GetExtraSpecs())
-	return maxAge > 0 && r.ownerPoolStaysLost(s) && r.bestTarget(s, maxAge).target != nil
+	return extraspec.AutoFailover(s.GetExtraSpecs()) > 0 && r.ownerPoolStaysLost(s) && r.bestTarget(s).target != nil
 }
 
 // shareLeaseExpired reports whether, during a promotion, an owner with a lost pool can no longer hold

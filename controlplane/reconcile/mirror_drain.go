@@ -24,12 +24,23 @@ func (l *layout) drainMirror() (steps []step) {
 		case next == actCreate:
 			s = l.succeed(rep)
 		default:
-			s.action = next
+			s = l.shrinkMirror(rep)
 		}
 		s.old = rep
 		steps = append(steps, s)
 	}
 	return steps
+}
+
+// shrinkMirror returns the step that deletes rep, and the second replica that goes with it.
+func (l *layout) shrinkMirror(rep *tarnv1.Replica) step {
+	stays, _ := l.view.Survivor(l.share.Share, rep, false)
+	for _, o := range l.all(func(o *tarnv1.Replica) bool { return o != stays }) {
+		if s := l.prove(o); s.why != nil {
+			return s
+		}
+	}
+	return step{action: actDelete} // the removal check makes an orphan of a replica without a list
 }
 
 // nextMirrorMove returns the next action that moves rep off its host, or the reason to wait.

@@ -39,6 +39,7 @@ type simBrick struct {
 	since     [raftfsm.MirrorSlots]time.Time
 	snapshots map[string]writes
 	leaseEnd  time.Time
+	outvoted  int32
 	outdated  string // the replica that its host has recorded as such
 }
 
@@ -50,7 +51,7 @@ func newMirrorWorld(t fataler, names ...string) *mirrorWorld {
 	for _, name := range names {
 		w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
 			Id: name, Name: name, AvailabilityZone: "z" + name, Backend: "sim", Address: name + ":1", SessionId: "1",
-			Capabilities: map[string]string{"service_addresses": "true", "tarn:address_tags": "lan"},
+			Capabilities: map[string]string{"service_addresses": "true", "tarn:address_tags": "lan", raftfsm.ProofCapability: "true"},
 			Pools: []*tarnv1.Pool{{
 				Name: "p", ReplicationDomain: "d", TotalCapacityGib: 1000, FreeCapacityGib: 1000, Health: "ONLINE",
 				ReplicationTypes: []tarnv1.ReplicationType{tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE},
@@ -241,7 +242,14 @@ func (w *mirrorWorld) follow(host string, a *tarnv1.Assignment) *tarnv1.ReplicaR
 	id := a.GetReplicaId()
 	r := &tarnv1.ReplicaReport{ReplicaId: id, ShareId: "s", ObservedRole: a.GetRole(), ObservedEpoch: a.GetEpoch()}
 	b := w.bricks[id]
+	if a.GetListStates() {
+		r.SnapshotList = &tarnv1.SnapshotList{Round: a.GetListRound(), OtherData: b != nil && b.outvoted > 0}
+	}
 	if a.GetRole() == tarnv1.Role_ROLE_DELETING {
+		if check := a.GetRemovalCheck(); check != nil && !check.GetPassed() && b != nil {
+			b.a, r.SnapshotList.Challenge = a, 1
+			return r
+		}
 		if delete(w.bricks, id); b != nil && a.GetSetAside() {
 			w.aside = append(w.aside, b)
 		}
@@ -262,7 +270,7 @@ func (w *mirrorWorld) follow(host string, a *tarnv1.Assignment) *tarnv1.ReplicaR
 		b.leaseEnd = w.now.Add(leaseHeld)
 	}
 	r.Ready, r.Writable, r.AppliedSizeGib, r.AppliedRootRevision = true, w.serves(b), a.GetSizeGib(), a.GetRoot().GetRevision()
-	r.Mirror = &tarnv1.MirrorReport{Revision: a.GetMirror().GetRevision(), BrickRunning: w.runs(b), HasQuorum: w.serves(b)}
+	r.Mirror = &tarnv1.MirrorReport{Revision: a.GetMirror().GetRevision(), BrickRunning: w.runs(b), HasQuorum: w.serves(b), OutvotedFiles: new(b.outvoted)}
 	for i, slot := range a.GetMirror().GetSlots() {
 		if slot.GetState() == raftfsm.SlotMarking && b.state() == raftfsm.SlotComplete {
 			b.blame(i, b.data, w.now)

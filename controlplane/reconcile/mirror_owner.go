@@ -28,19 +28,10 @@ func (r *round) nextOwnerStep(s *shareFacts) (raftv1.MirrorStep, string) {
 
 // heir returns the complete replica that suits best as the next owner; nil if no brick runs.
 func (r *round) heir(s *shareFacts) (best *tarnv1.Replica) {
-	most := -1
+	var least flaws
 	for _, id := range raftfsm.InSlots(s.Share, raftfsm.SlotComplete) {
-		rep, report, merit := s.replica(id), r.brick(s, id), 0
-		for _, good := range []bool{ // the most important first
-			report.GetWritable(), id != s.owner(), r.view.ReplicaUnreachable(s.Share, rep) == "",
-			rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE, !draining(r.hostForDrain(rep.GetHostId())),
-		} {
-			if merit <<= 1; good {
-				merit++
-			}
-		}
-		if report != nil && merit > most {
-			best, most = rep, merit
+		if f := r.flawsOf(s, s.replica(id)); f&forAddress.forbids == 0 && (best == nil || forAddress.compare(f, least) < 0) {
+			best, least = s.replica(id), f
 		}
 	}
 	return best
@@ -69,6 +60,8 @@ func (r *round) addressIsFree(s *shareFacts) bool {
 	case s.GetServiceAddress() == nil && len(s.GetFormerAddresses()) == 0:
 		return true
 	case report.GetGone(), report.GetMirror().GetRevision() == s.GetMirror().GetRevision():
+		return true
+	case report.GetSnapshotList().GetChallenge() != 0 && report.GetMountpoint() == "" && report.GetError() == nil: // it has stopped for its removal check
 		return true
 	case r.obs.LeaseExpired(s.replica(s.owner()).GetHostId(), wait):
 		return true

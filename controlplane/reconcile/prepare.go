@@ -84,24 +84,26 @@ func (r *round) stopTime(s *shareFacts) *durationpb.Duration {
 
 // ready reports whether a prepared promotion would block writes only briefly if it began now.
 func (r *round) ready(s *shareFacts, target *tarnv1.Replica) bool {
-	return r.caughtUp(s, target) && r.noOpenFiles(s) && !r.renaming(s, target)
+	return r.forbidden(s, target) == 0 && r.caughtUp(s, target) && r.noOpenFiles(s) && !r.renaming(s, target)
+}
+
+// forbidden returns the flaws for which a prepared promotion would be refused if it were asked for now.
+func (r *round) forbidden(s *shareFacts, target *tarnv1.Replica) flaws {
+	return r.ownFlaws(s, target) & r.promotionPurpose(s, s.fencing.GetPreparing().GetConsent() != nil).forbids
 }
 
 // caughtUp reports whether the target of a prepared promotion is healthy and nearly up to date.
 func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 	p := s.fencing.GetPreparing()
-	host, _ := r.view.Host(target.GetHostId())
 	report := s.report(target.GetId())
 	seen := s.heard(target.GetId())
 	lag, known := r.obs.Lag(seen)
 	switch {
 	case !known || r.obs.Now.Sub(seen.At) > r.obs.ReportInterval+overdue:
 		return false // The lag is unknown, or its report is too old.
-	case len(report.GetDifferingProperties()) > 0:
+	case r.ownFlaws(s, target)&(forPlanned.waits|flawProperties) != 0:
 		return false
-	case !report.GetReady() || host.GetState() != tarnv1.HostState_HOST_STATE_UP:
-		return false
-	case report.GetObservedEpoch() != s.fencing.GetEpoch() || report.GetObservedRole() != tarnv1.Role_ROLE_SECONDARY:
+	case !report.GetReady() || report.GetObservedRole() != tarnv1.Role_ROLE_SECONDARY:
 		return false
 	case target.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !p.GetAllowOutOfSync():
 		return false

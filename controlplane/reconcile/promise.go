@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"tarn/controlplane/assignment"
 	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -30,7 +29,9 @@ const (
 	actWait action = iota
 	actCreate
 	actPromote
+	// actDelete has the dataset destroyed, after a last check. actOrphan removes only the record.
 	actDelete
+	actOrphan
 )
 
 // step is the next thing to do about one replica, or about one that is missing.
@@ -201,43 +202,9 @@ func (l *layout) covers(others []*tarnv1.Replica, rep *tarnv1.Replica) bool {
 	return len(others) >= n && countZones(others) >= min(n, zones, countZones(append(others, rep)))
 }
 
-// good reports whether a replica lives, and is active or in sync. The state says so a round later than the report.
+// good reports whether a replica lives, and is active or in sync.
 func (l *layout) good(rep *tarnv1.Replica) bool {
-	if l.lost(rep) || rep.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
-		return false
-	}
-	report := l.share.report(rep.GetId())
-	if report == nil || fatal(report) || Damaged(report) || l.view.Suspect(rep) && rep.GetId() != l.share.owner() {
-		return false
-	}
-	state, _ := l.view.WorstCopy(l.share.Share, rep)
-	lag, known := l.obs.Lag(l.share.heard(rep.GetId()))
-	rpo := assignment.RPO(l.share.Share)
-	return rep == l.owner || state == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && report.GetReady() && known && lag <= rpo+syncHysteresis(rpo)
-}
-
-// remove returns the step that deletes rep, unless that would break the promise or lose history. heir may be nil.
-func (l *layout) remove(rep, heir *tarnv1.Replica) step {
-	others := l.all(func(o *tarnv1.Replica) bool { return o != rep && l.good(o) })
-	weak := l.find(func(o *tarnv1.Replica) bool { return o != rep && !l.good(o) })
-	host := l.hostForDrain(rep.GetHostId())
-	overdue := l.away(host) && host.GetState() == tarnv1.HostState_HOST_STATE_UP // it may be back in a moment
-	if (l.good(rep) || overdue) && len(others) < l.promised() && weak != nil {
-		s := l.waits("for replica %s to be in_sync: without it there would be too few copies. `tarn replica delete %[1]s --force` gives it up", weak.GetId())
-		s.stuck = l.lost(weak) && !l.writtenOff(weak) || weak.GetStatus() == tarnv1.Status_STATUS_ERROR
-		return s
-	}
-	if l.aheadOfOwner(rep) {
-		return l.blocked("waits for a decision about replica %s: %s", rep.GetId(), RollbackAdvice(rep.GetId()))
-	}
-	if why := l.losesHistory(rep, heir); why != "" {
-		return l.blockedByHistory(rep, why)
-	}
-	return step{action: actDelete, heir: heir}
-}
-
-func (l *layout) blockedByHistory(rep *tarnv1.Replica, why string) step {
-	return l.blocked("waits: replica %s %s; `tarn replica delete %[1]s` gives them up, `tarn replica unmanage %[1]s` keeps them in a dataset", rep.GetId(), why)
+	return l.flawsOf(l.share, rep)&forPromise.bars() == 0
 }
 
 // waits returns a step that ends by itself. The text follows "waits".
@@ -282,9 +249,7 @@ func (l *layout) take(s step) {
 				ExpectedEpoch: l.share.fencing.GetEpoch(), CatchUp: l.view.CommandVersion() >= raftfsm.Version6,
 			}}})
 		}
-	case actDelete:
-		l.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
-			Id: s.old.GetId(), ExpectedRevision: s.old.GetRevision(), Force: l.givenUp(s.old.GetHostId()) && !raftfsm.Mirrored(l.share.Share),
-		}}})
+	case actDelete, actOrphan:
+		l.propose(removal(s.old, s.action == actOrphan))
 	}
 }

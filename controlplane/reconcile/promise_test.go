@@ -161,6 +161,7 @@ func TestDrainWaitsForTheKey(t *testing.T) {
 		h.Capabilities["tarn:encryption"] = "true"
 	}
 	w.specs = map[string]string{"tarn:encryption": "true"}
+	w.hosts["b"].adds = &tarnv1.ReplicaReport{KeyState: tarnv1.KeyState_KEY_STATE_MISSING}
 	w.addShare("s", "a", "readable", 10*time.Second)
 	w.run(5 * time.Second)
 	w.must(replacement("a", nil))
@@ -196,7 +197,7 @@ func TestDrainIntoOneZone(t *testing.T) {
 		w.after(2*time.Minute, "A b")
 		w.must(replacement("b", nil))
 		h, _ := w.fsm.View().Host("b")
-		if plan := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h).Moves; len(plan) != 1 || !plan[0].GetSharesZone() || plan[0].GetTo() != "a2#p" {
+		if plan := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h, nil).Moves; len(plan) != 1 || !plan[0].GetSharesZone() || plan[0].GetTo() != "a2#p" {
 			t.Errorf("the plan is %v", plan)
 		}
 		if w.after(time.Minute, "A a2"); w.shortfall("s") != (Shortfall{Zone: "za"}) {

@@ -5,9 +5,11 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -120,10 +122,13 @@ func (b Balancer) loads() map[schedule.PoolRef]*poolLoad {
 	return pools
 }
 
-// mayRebalance reports whether a copy could move without any loss. One that its share may fail back to stays.
+// mayRebalance reports whether a copy is worth moving. One that its share may fail back to stays, and so does one that
+// seems to have a history of its own, since its removal would be refused.
 func (l *layout) mayRebalance(rep *tarnv1.Replica) bool {
-	return rep != l.owner && l.good(rep) && rep.GetSpareFor() == "" && rep.GetDisplacedInEpoch() == 0 && l.keepsOwnHistory(rep) == "" &&
-		l.share.report(rep.GetId()).GetHistory().GetKeptStates() <= l.share.report(l.owner.GetId()).GetHistory().GetKeptStates()
+	own, active := l.share.report(rep.GetId()).GetHistory(), l.share.report(l.owner.GetId()).GetHistory()
+	older := extraspec.Keep(l.share.Share, rep) != nil && active.GetSince().AsTime().Sub(own.GetSince().AsTime()) > 24*time.Hour
+	return rep != l.owner && l.good(rep) && rep.GetSpareFor() == "" && rep.GetDisplacedInEpoch() == 0 && rep.GetManagedFrom() == "" &&
+		!older && own.GetKeptStates() <= active.GetKeptStates() && raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId()))
 }
 
 // relieve returns a move from the fullest pool that has one, to the emptiest that stays no fuller than that. order

@@ -97,6 +97,9 @@ func (r *round) checkpoint(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) {
 	if behind < 0 {
 		behind = r.now.Sub(rep.GetUpdatedAt().AsTime())
 	}
+	if r.obs.Missed(rep.GetHostId()) { // it is the base from which the replica will go on
+		behind = r.policy.CheckpointEvery
+	}
 	if rep.GetHeadGuid() == 0 || behind >= r.policy.CheckpointEvery {
 		r.due = true
 	}

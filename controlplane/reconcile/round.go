@@ -66,6 +66,7 @@ func (r *round) step() []*raftv1.Command {
 	r.batch, r.queued = &raftv1.Transitions{}, map[string][]string{}
 	r.groups, r.spoken, r.recovered = map[string]*ballot{}, map[string]bool{}, map[string]bool{}
 	r.updateHostStates()
+	r.endEvacuations()
 	r.finishPurges()
 	r.finishRemovals()
 	for share := range sharesIn(r.view, r.news) {
@@ -120,6 +121,10 @@ type round struct {
 	inv                *schedule.Inventory
 	trouble, zones     map[string]bool
 	hosts, silentHosts int
+	// treeFlaws caches flawsOf for groups.
+	treeFlaws map[*tarnv1.Replica]flaws
+	// lists stand in for the reported snapshot lists in the preview of a drain, by replica.
+	lists map[string]*tarnv1.SnapshotList
 	// lostZone is the zone that a forecast leaves out.
 	lostZone string
 	// supposed replaces the stored record of its host in the preview of a drain.
@@ -231,6 +236,8 @@ func (r *round) share(share *tarnv1.Share) {
 	r.voidLosses(s)
 	r.expire(s)
 	r.finishGivenUp(s)
+	r.checkRemovals(s)
+	r.stepQueued(s)
 	if s.awaitsTime() {
 		r.pending = max(r.pending, pendingTime)
 	}

@@ -55,7 +55,7 @@ func (p *player) play(verb string, args []string) error {
 		"fail": p.fail, "expect": p.expect, "phase": p.phase, "loss": p.loss, "message": p.messageIs, "member-message": p.memberMessageIs, "snapshot-is": p.snapshotIs,
 		"host-is": p.hostIs, "size": p.size, "replicas": p.replicas, "mark": p.marked, "entries": p.entries, "blocked": p.blocked,
 		"rot": p.rot, "spec": p.spec, "stonith": p.stonith, "shots": p.shots, "shot": p.shot, "waits": p.waits,
-		"open": p.open, "by": p.by, "manage": p.manage, "unmanage": p.unmanage, "managed-replica": p.managedReplica,
+		"open": p.open, "by": p.by, "manage": p.manage, "unmanage": p.unmanage, "managed-replica": p.managedReplica, "old-state": p.oldState,
 	}
 	f, ok := commands[verb]
 	if !ok {
@@ -84,6 +84,12 @@ func (p *player) manage(a []string) error {
 	rpo, err := time.ParseDuration(a[3])
 	p.addShareFrom("p/"+a[0], a[0], a[1], a[2], rpo)
 	return err
+}
+
+// oldState: old-state HOST gives the share s there a state that is not sent.
+func (p *player) oldState(a []string) error {
+	p.giveOldStates(map[string]uint64{a[0]: 1})
+	return nil
 }
 
 // managedReplica: managed-replica SHARE HOST takes dataset p/SHARE of that host over.

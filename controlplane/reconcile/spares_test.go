@@ -96,7 +96,7 @@ func TestPlanForTheCopyOfATree(t *testing.T) {
 		h, _ := w.fsm.View().Host("b")
 		h = proto.CloneOf(h)
 		h.AdminState = tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
-		plan := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h).Moves
+		plan := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h, w.lists()).Moves
 		if len(plan) != 1 || plan[0].GetState() == tarnv1.MoveState_MOVE_STATE_BLOCKED != adopted {
 			t.Errorf("adopted %t: the plan is %v", adopted, plan)
 		}

@@ -72,6 +72,8 @@ func (r *round) whyNotReady(s *shareFacts, target *tarnv1.Replica, detail bool) 
 	switch differing := s.report(target.GetId()).GetDifferingProperties(); {
 	case len(differing) > 0:
 		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "the target to get the share's " + strings.Join(differing, ", ")}
+	case r.forbidden(s, target) != 0:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target, which cannot take over: " + r.whyNot(s, target, r.forbidden(s, target))}
 	case by != "" && r.caughtUp(s, target):
 		w := Wait{tarnv1.WaitReason_WAIT_REASON_OPEN_FILES, "files of the share to be closed on the host of the active replica"}
 		if detail {
@@ -105,14 +107,14 @@ func (r *round) describeLag(s *shareFacts, target *tarnv1.Replica) string {
 func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 	p := s.fencing.GetPreparing()
 	owner, _ := r.view.Replica(s.owner())
-	switch obstacle := r.obstacle(s, target); {
+	switch obstacles := r.obstacles(s, target); {
 	case p.GetConsent() == nil:
 		return Wait{}
 	case awaitsSecond(p.GetSecond()):
 		return Wait{tarnv1.WaitReason_WAIT_REASON_SECOND_PERSON,
 			"a second person to agree, who types: " + Repetition(r.view.Promotable(target), p.GetOpId(), p.GetConsent(), p.GetAttestation() != "")}
-	case obstacle != noObstacle:
-		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target, which cannot take over: " + obstacleText[obstacle]}
+	case obstacles != 0:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target, which cannot take over: " + r.whyNot(s, target, obstacles)}
 	case !r.ownerSilent(s):
 		return Wait{}
 	case r.ownerPoolLost(s) && r.leaseProves(owner.GetHostId()):

@@ -51,6 +51,9 @@ type world struct {
 	restored bool
 	// detailed: the hosts report their history, and the writes that they have put aside.
 	detailed bool
+	// taken has every snapshot. With a ledger the hosts send and prune them by their policies.
+	taken  map[uint64]simSnapshot
+	ledger *ledger
 	// audit is called with each command of the leader before it is applied. Optional.
 	audit func(*raftv1.Command)
 	// log is every command that was applied.
@@ -64,7 +67,7 @@ func newWorld(t fataler) *world {
 	}
 	w := &world{
 		t: t, now: time.Unix(0, 0), fsm: raftfsm.New(raftfsm.Config{}),
-		soft: soft, leases: observe.NewLeases(), policy: DefaultPolicy(), hosts: make(map[string]*simHost),
+		soft: soft, leases: observe.NewLeases(), policy: DefaultPolicy(), hosts: make(map[string]*simHost), taken: map[uint64]simSnapshot{},
 	}
 	// Before the time of any test: the state machine's time only goes forward.
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.CommandVersion}}})
@@ -135,7 +138,7 @@ func (w *world) addHost(name, zone string, class tarnv1.FenceClass) {
 	w.order = append(w.order, name)
 	w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
 		Id: name, Name: name, AvailabilityZone: zone, Backend: "sim", Address: name + ":1", SessionId: "1", FenceClass: class,
-		Capabilities: map[string]string{"revert_to_snapshot_support": "true", raftfsm.InPlaceCapability: "true"},
+		Capabilities: map[string]string{"revert_to_snapshot_support": "true", raftfsm.InPlaceCapability: "true", raftfsm.ProofCapability: "true"},
 		Pools: []*tarnv1.Pool{{
 			Name: "p", ReplicationDomain: "d", TotalCapacityGib: 1000, FreeCapacityGib: 1000, Health: "ONLINE",
 			ThinProvisioning: true, MaxOverSubscriptionRatio: 2,

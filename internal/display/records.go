@@ -280,3 +280,11 @@ func PromotionStep(kind tarnv1.PromotionStepKind) string {
 func LostSource(id string) string {
 	return "first get its data with `tarn recover " + id + " --from HOST`. Then delete or unmanage its copies, and run `tarn share delete " + id + " --force`"
 }
+
+// Some lists names. Of more than five it has the first three and the last.
+func Some(names []string) string {
+	if n := len(names); n > 5 {
+		return fmt.Sprintf("%s, %d others and %s", strings.Join(names[:3], ", "), n-4, names[n-1])
+	}
+	return strings.Join(names, ", ")
+}

@@ -214,6 +214,23 @@ groups:
           runbook: tarn runbook TarnFenceDegraded
           summary: The end of leases is enforced less well than configured on {{ $labels.host }}
           description: "`tarn host show {{ $labels.host }}` says what is wrong: a watchdog, packet filter or helper is out of order. With class none a lost host is not failed over from."
+      - alert: TarnFenceFailed
+        # A fence mostly fails while its host is cut off from the leader, so the agent's own counter comes first.
+        expr: >-
+          sum by (instance) (increase(tarn_fence_actions_total{action="deadman",result="failed"}[15m])) > 0
+          or on () max(tarn_problems{kind="fence_failed"}) > 0
+        labels: {severity: critical}
+        annotations:
+          runbook: tarn runbook TarnFenceFailed
+          summary: '{{ or $labels.instance "A host" }} could not stop a share at the end of its lease'
+          description: "It may take writes beside the share's next host. `tarn check` and the host's log name the dataset."
+      - alert: TarnFilesOutvoted
+        expr: max(tarn_problems{kind="files_outvoted"}) > 0
+        labels: {severity: warning}
+        annotations:
+          runbook: tarn runbook TarnFilesOutvoted
+          summary: A heal has taken files out of a writable share
+          description: "They may have the only copy of some writes. `tarn check` says where they are."
       - alert: TarnTwoLivesOfAHost
         expr: >-
           (max by (host) (tarn_host_other_life) == 1)

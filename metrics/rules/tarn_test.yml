@@ -569,3 +569,38 @@ tests:
       - expr: count by (kind, cause) (ALERTS{alertname="TarnProblem"})
         eval_time: 9m
         exp_samples: [{labels: '{kind="unprotected"}', value: 1}, {labels: '{kind="shared_zone",cause="host_down"}', value: 1}]
+
+  - name: a failed fence is heard with or without a leader, and so are outvoted files
+    interval: 1m
+    input_series:
+      - {series: 'tarn_fence_actions_total{action="deadman",result="failed",instance="h1"}', values: '0 0 0 1x40'}
+      - {series: 'tarn_problems{kind="fence_failed"}', values: '_x10 1x20 0x10'}
+      - {series: 'tarn_problems{kind="files_outvoted"}', values: '0 0 0 1x10'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: TarnFenceFailed}
+      - eval_time: 4m
+        alertname: TarnFenceFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: h1}
+            exp_annotations:
+              runbook: tarn runbook TarnFenceFailed
+              summary: h1 could not stop a share at the end of its lease
+              description: "It may take writes beside the share's next host. `tarn check` and the host's log name the dataset."
+      - eval_time: 25m
+        alertname: TarnFenceFailed
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              runbook: tarn runbook TarnFenceFailed
+              summary: A host could not stop a share at the end of its lease
+              description: "It may take writes beside the share's next host. `tarn check` and the host's log name the dataset."
+      - {eval_time: 35m, alertname: TarnFenceFailed}
+      - {eval_time: 2m, alertname: TarnFilesOutvoted}
+      - eval_time: 4m
+        alertname: TarnFilesOutvoted
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              runbook: tarn runbook TarnFilesOutvoted
+              summary: A heal has taken files out of a writable share
+              description: "They may have the only copy of some writes. `tarn check` says where they are."

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -77,29 +78,54 @@ func usedText(replicas []*tarnv1.Replica) string {
 	return "unknown"
 }
 
-// confirmReplicas asks for confirmation if the deletion leaves a share without an in-sync secondary.
+// confirmReplicas asks for confirmation if the deletion loses states, or leaves a share without an in-sync secondary.
 func (a *app) confirmReplicas(ctx context.Context, yes bool, replicas []target[*tarnv1.Replica]) error {
 	if !a.WillAsk(yes) {
 		return nil
 	}
-	goes := func(r *tarnv1.Replica) bool {
-		return slices.ContainsFunc(replicas, func(t target[*tarnv1.Replica]) bool { return t.record.GetId() == r.GetId() })
+	stays := func(id string) bool {
+		return !slices.ContainsFunc(replicas, func(t target[*tarnv1.Replica]) bool { return t.record.GetId() == id })
 	}
-	var lines []string
+	var lines, losses []string
 	for _, t := range replicas {
 		answer, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: t.record.GetShareId()})
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(answer.GetReplicas(), func(r *tarnv1.Replica) bool { return !goes(r) && isInSync(r) }) {
+		if !slices.ContainsFunc(answer.GetReplicas(), func(r *tarnv1.Replica) bool { return stays(r.GetId()) && isInSync(r) }) {
 			lines = append(lines, fmt.Sprintf("  replica %s: %s used, %s", t.ref,
 				bytesText(t.record.GetObserved().GetUsedBytes()), enumText(t.record.GetReplicaState())))
 		}
+		history, _ := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: t.record.GetShareId()}) // a failure leaves the states unknown
+		losses = append(losses, soleStates(history, t, stays)...)
 	}
-	if len(lines) == 0 {
+	if len(lines) > 0 {
+		lines = slices.Insert(lines, 0, "This destroys the last copies beside the active replicas:")
+	}
+	if lines = append(lines, losses...); len(lines) == 0 {
 		return nil
 	}
-	return a.Confirm(ctx, yes, "This destroys the last copies beside the active replicas:\n%s", command.PrintableLines(strings.Join(lines, "\n")))
+	return a.Confirm(ctx, yes, "%s", command.PrintableLines(strings.Join(lines, "\n")))
+}
+
+// soleStates returns sentences about the states of a replica that no replica which stays is known to have.
+func soleStates(h *tarnv1.ShareHistory, t target[*tarnv1.Replica], stays func(replicaID string) bool) (lines []string) {
+	var names []string
+	for _, s := range h.GetStates() {
+		if slices.Contains(s.GetReplicaIds(), t.record.GetId()) && !slices.ContainsFunc(s.GetReplicaIds(), stays) {
+			names = append(names, s.GetMember()+"@"+s.GetName())
+		}
+	}
+	if len(names) > 0 {
+		lines = append(lines, fmt.Sprintf("This destroys %s that only replica %s is known to have: %s", command.Plural(len(names), "snapshot"), t.ref, display.Some(names)))
+	}
+	listed := func(r *tarnv1.HistorySource) bool {
+		return r.GetReplicaId() == t.record.GetId() && r.GetError() == "" && r.GetOmitted() == 0
+	}
+	if !slices.ContainsFunc(h.GetReplicas(), listed) {
+		lines = append(lines, fmt.Sprintf("Replica %s may have snapshots that no other has: its host has not listed them all.", t.ref))
+	}
+	return lines
 }
 
 // isInSync reports whether r is an available, in-sync secondary, which could take over from the active

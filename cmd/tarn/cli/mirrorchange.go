@@ -109,7 +109,7 @@ func (c *replicaDelete) confirmLeaving(ctx context.Context, a *app, all []target
 			return nil, usage("nothing was done: two replicas of the writable share %s are named", cmp.Or(s.GetName(), s.GetId())).next("name one; a second one goes with it")
 		default:
 			named[s.GetId()] = true
-			questions = append(questions, c.leavingText(t.ref))
+			questions = append(questions, c.leavingText(t.ref)+a.outvotedText(ctx, s))
 		}
 	}
 	for _, question := range questions {
@@ -160,4 +160,15 @@ func (c *hostRemove) checkNoMembers(ctx context.Context, a *app, replicas []*tar
 		}
 	}
 	return nil
+}
+
+// outvotedText returns a line for each replica of a writable share that has outvoted files, each after a line break.
+func (a *app) outvotedText(ctx context.Context, s *tarnv1.Share) (text string) {
+	all, _ := a.replicas(ctx, &tarnv1.ListReplicasRequest{ShareId: s.GetId()}) // the deletion reports a failure
+	for _, r := range all {
+		if n := r.GetObserved().GetOutvotedFiles(); n > 0 {
+			text += fmt.Sprintf("\nOnly the replica on %s has the %s in its directory outvoted.", display.PlaceAmong(r, all), command.Plural(int(n), "file"))
+		}
+	}
+	return text
 }

@@ -36,7 +36,7 @@ type rebalanceCmd struct{ moveFlags }
 func (c *rebalanceCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 	return c.move(ctx, a, mover{
 		call: api.Hosts.Rebalance, name: "rebalance", nothing: "the pools are as even as moving a copy can make them",
-		effect: "Each copy is sent to its new pool before the old one is deleted. No active replica moves.",
+		effect: "Each copy is sent to its new pool before the old one is deleted. No active replica moves.", pending: "the moves that have begun go on",
 	}, &tarnv1.MoveSharesRequest{})
 }
 
@@ -47,24 +47,28 @@ type mover struct {
 	name, effect, nothing string
 	// hosts follows the names of the hosts whose mark changes, and done is printed at the end.
 	hosts, done string
+	// pending is printed after an interruption.
+	pending string
 	// complete is true if the plan has to be empty afterwards.
 	complete bool
 }
 
 const promotionsEffect = "Each share moves by a planned promotion: its writes pause for a moment, and nothing is lost."
 
+const leaderGoesOn = "the leader goes on with the moves"
+
 func evacuation(api *client.Client, noun, name string) mover {
 	return mover{
 		call: api.Hosts.Evacuate, name: "evacuation of " + name, effect: promotionsEffect, nothing: noun + " " + name + " serves no share", complete: true,
-		hosts: "will get no new replicas, and no spares are made for the copies there",
-		done:  fmt.Sprintf("%s %s is evacuated; `tarn %[1]s failback %[3]s` ends that", noun, name, shellWord(name)),
+		hosts: "will get no new replicas, and no spares are made for the copies there", pending: leaderGoesOn,
+		done: fmt.Sprintf("%s %s is evacuated; `tarn %[1]s failback %[3]s` ends that", noun, name, shellWord(name)),
 	}
 }
 
 func failback(api *client.Client, noun, name string) mover {
 	return mover{
 		call: api.Hosts.FailBack, name: "failback to " + name, effect: promotionsEffect, nothing: "no share is away from " + noun + " " + name, complete: true,
-		hosts: "will no longer be evacuated", done: noun + " " + name + " has all its shares back",
+		hosts: "will no longer be evacuated", done: noun + " " + name + " has all its shares back", pending: leaderGoesOn,
 	}
 }
 
@@ -125,16 +129,21 @@ func (f *moveFlags) move(ctx context.Context, a *app, m mover, req *tarnv1.MoveS
 	}
 	moves := planned.GetMoves()
 	if err := m.print(a, planned); err != nil || f.DryRun {
-		return cmp.Or(err, unmoved(moves, "would stay"), stillEvacuated(planned))
+		return cmp.Or(err, unmoved(moves, "would stay"))
 	}
 	pending := slices.DeleteFunc(slices.Clone(moves), isBlocked)
-	if len(pending)+len(planned.GetHosts()) == 0 {
-		return cmp.Or(unmoved(moves, "did not move"), stillEvacuated(planned))
+	if len(pending)+len(planned.GetHosts())+len(planned.GetStillEvacuated()) == 0 {
+		return unmoved(moves, "did not move")
 	}
 	if err := a.Confirm(ctx, f.Yes || len(pending) == 0, "This moves %s.", command.Plural(len(pending), "share")); err != nil {
 		return err
 	}
-	a.SetPending("the moves that have begun go on", "the same command goes on with what is left")
+	a.SetPending(m.pending, "the same command goes on with what is left")
+	for part := range slices.Chunk(pending, movesPerCall) { // from then on the leader needs no terminal
+		if _, err := m.advance(ctx, req, part); err != nil || !m.complete {
+			break // the wait repeats the call
+		}
+	}
 	if err := a.await(ctx, waitFlags{Timeout: f.Timeout}, m.name, func(ctx context.Context) (progress, error) { return m.advance(ctx, req, pending) }); err != nil {
 		if left := slices.DeleteFunc(slices.Clone(moves), func(m *tarnv1.PlannedMove) bool { return !isPending(m) && !isBlocked(m) }); ctx.Err() == nil {
 			fmt.Fprintf(a.stderr, "not moved yet:\n%s\n", moveLines(left))
@@ -144,7 +153,14 @@ func (f *moveFlags) move(ctx context.Context, a *app, m mover, req *tarnv1.MoveS
 	if err := unmoved(moves, "did not move"); err != nil {
 		return err
 	}
-	if planned, err = plan(); err != nil {
+	if planned, err = plan(); err == nil && len(planned.GetStillEvacuated()) > 0 { // a host without shares may still be booting
+		end := time.Now().Add(bootPatience)
+		err = a.await(ctx, waitFlags{Timeout: f.Timeout}, m.name, func(context.Context) (_ progress, err error) {
+			planned, err = plan()
+			return progress{done: len(planned.GetStillEvacuated()) == 0 || time.Now().After(end), text: "waiting for the hosts to report"}, err
+		})
+	}
+	if err != nil {
 		return err
 	}
 	return m.finish(a, planned)
@@ -180,6 +196,9 @@ func (m mover) print(a *app, plan *tarnv1.MoveSharesResponse) error {
 	if hosts := plan.GetHosts(); len(hosts) > 0 {
 		fmt.Fprintln(a.stderr, strings.Join(hosts, ", "), m.hosts)
 	}
+	if hosts := plan.GetStillEvacuated(); len(hosts) > 0 {
+		fmt.Fprintln(a.stderr, strings.Join(hosts, ", "), m.hosts, "when back")
+	}
 	if len(plan.GetMoves()) == 0 {
 		fmt.Fprintln(a.stderr, m.nothing)
 		return moveView.printMachineList(a, nil)
@@ -187,6 +206,9 @@ func (m mover) print(a *app, plan *tarnv1.MoveSharesResponse) error {
 	fmt.Fprintln(a.stderr, m.effect)
 	return moveView.printList(a, a.stdout, plan.GetMoves())
 }
+
+// bootPatience is how long a failback waits for an evacuated host, as the leader does for a share.
+const bootPatience = 10 * time.Minute
 
 // movesPerCall is the limit of MoveSharesRequest.moves.
 const movesPerCall = 256
@@ -198,17 +220,25 @@ func (m mover) advance(ctx context.Context, req *tarnv1.MoveSharesRequest, all [
 	for _, move := range open[:min(len(open), movesPerCall)] {
 		req.Moves = append(req.Moves, move.GetMove())
 	}
+	if len(open) == 0 && len(all) > 0 { // a call without moves would begin a new plan
+		return moved(all), nil
+	}
 	answer, err := m.call(ctx, req)
-	for i, now := range answer.GetMoves() {
+	for i, now := range answer.GetMoves()[:min(len(open), len(answer.GetMoves()))] {
 		open[i].State, open[i].Detail = now.GetState(), now.GetDetail()
 	}
-	open = slices.DeleteFunc(open, func(m *tarnv1.PlannedMove) bool { return !isPending(m) })
+	return moved(all), err
+}
+
+// moved returns the progress of a plan.
+func moved(all []*tarnv1.PlannedMove) progress {
+	open := slices.DeleteFunc(slices.Clone(all), func(m *tarnv1.PlannedMove) bool { return !isPending(m) })
 	done := len(all) - len(open) - len(slices.DeleteFunc(slices.Clone(all), func(m *tarnv1.PlannedMove) bool { return !isBlocked(m) }))
 	p := progress{done: len(open) == 0, text: fmt.Sprintf("%d of %s moved", done, command.Plural(len(all), "share")), fraction: float64(done) / float64(max(len(all), 1))}
 	if len(open) > 0 && open[0].GetDetail() != "" {
 		p.figures = "; " + command.Printable(moveName(open[0])+": "+open[0].GetDetail())
 	}
-	return p, err
+	return p
 }
 
 // unmoved returns an error that names each blocked move, or nil if there is none.

@@ -107,10 +107,10 @@ func (c *promoteCmd) target(s *tarnv1.Share, all []*tarnv1.Replica) (*tarnv1.Rep
 	return nil, usage("which copy of %s takes over?", command.Printable(s.GetName())).next("give --to with one of these: %s", strings.Join(places, ", "))
 }
 
-// check returns the refusal that the promotion would get.
-func (c *promoteCmd) check(ctx context.Context, a *app, to *tarnv1.Replica) error {
+// check returns the preview of the promotion, or the refusal that it would get. An older node has no preview.
+func (c *promoteCmd) check(ctx context.Context, a *app, to *tarnv1.Replica) (*tarnv1.PromotionPreview, error) {
 	if c.Force && a.Because == "" {
-		return usage("--force needs --reason").next("say why with --reason WHY")
+		return nil, usage("--force needs --reason").next("say why with --reason WHY")
 	}
 	preview, err := a.api.Replicas.PreviewPromotion(ctx, &tarnv1.GetRequest{Id: to.GetId()})
 	obstacle := preview.GetObstacle()
@@ -119,11 +119,11 @@ func (c *promoteCmd) check(ctx context.Context, a *app, to *tarnv1.Replica) erro
 	}
 	switch {
 	case connect.CodeOf(err) == connect.CodeUnimplemented && !c.DryRun: // an older node
-		return nil
+		return nil, nil
 	case obstacle != "":
-		return fail(exitRefused, "%s", obstacle).next("`tarn replica list %s` shows its copies", shellWord(c.Share))
+		return nil, fail(exitRefused, "%s", obstacle).next("`tarn replica list %s` shows its copies", shellWord(c.Share))
 	}
-	return err
+	return preview, err
 }
 
 // plan prints the steps of the promotion, and asks for confirmation. It refuses a planned one if the owner's host is down.
@@ -133,15 +133,22 @@ func (c *promoteCmd) plan(ctx context.Context, a *app, s *tarnv1.Share, to *tarn
 	if host.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !c.Force {
 		return ownerIsDead(host.GetName())
 	}
-	if err := c.check(ctx, a, to); err != nil {
+	preview, err := c.check(ctx, a, to)
+	if err != nil {
 		return err
 	}
 	old, heir, members := display.PlaceAmong(from, all), display.PlaceAmong(to, all), ""
 	if s.GetTree() != nil {
 		members = ", with " + command.Plural(int(s.GetMembers()), "member") + ","
 	}
-	fmt.Fprintf(a.stderr, "%s%s moves from %s to %s (%s):\n", command.Printable(cmp.Or(s.GetName(), s.GetId())), members, old, heir, lagText(to))
-	if c.Force {
+	lag, loss := " ("+lagText(to)+")", display.FailoverLoss(preview.GetOwnerSilent().GetBehind(), preview.GetOwnerSilent().GetLoss())
+	if loss != "" { // the lag has grown since the owner was lost
+		lag = ""
+	}
+	fmt.Fprintf(a.stderr, "%s%s moves from %s to %s%s:\n", command.Printable(cmp.Or(s.GetName(), s.GetId())), members, old, heir, lag)
+	if loss != "" {
+		fmt.Fprintf(a.stderr, "  it loses at most %s, and any writes that %s has taken since its last contact\n", loss, old)
+	} else if c.Force {
 		fmt.Fprintf(a.stderr, "  the writes that %s cannot send any more are lost\n", old)
 	} else {
 		fmt.Fprintf(a.stderr, "  %s stops writing, sends its last changes, and becomes the copy; nothing is lost\n", old)

@@ -151,7 +151,7 @@ type replicaCreate struct {
 	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the replica; also --zone. By default the scheduler spreads replicas over zones." placeholder:"ZONE"`
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	OnlyHost         string   `name:"to" aliases:"only-host" help:"Place it on this host, given as HOST or HOST#POOL; operators only." placeholder:"HOST"`
-	Replaces         string   `help:"Take the place of this one of a writable share's three replicas, whose data are kept as a divergent copy." placeholder:"REPLICA"`
+	Replaces         string   `help:"Take the place of this replica when its host is drained. That of a writable share goes at once, and is kept as a divergent copy." placeholder:"REPLICA"`
 	FromDataset      string   `hidden:"" help:"Adopt this dataset on the host, which another tool has replicated, and continue from it; operators only." placeholder:"DATASET"`
 	Into             string   `help:"Full name of the copy's dataset; needs --to. One that another tool has replicated is adopted, and receives only what it lacks. A new one needs a share in place, and defaults to the active replica's name." placeholder:"DATASET"`
 	Keep             string   `help:"Retention policy of this replica, instead of the share's; operators only." placeholder:"POLICY"`

@@ -753,12 +753,20 @@ type Assignment struct {
 	Recovering bool `protobuf:"varint,411,opt,name=recovering,proto3" json:"recovering,omitempty"`
 	// Set if the share has the extra spec tarn:backup.
 	Backup BackupPart `protobuf:"varint,430,opt,name=backup,proto3,enum=tarn.v1.BackupPart" json:"backup,omitempty"`
-	// The leader may have to delete a replica of the share, and needs HistoryExtent.list.
+	// The leader may have to delete a replica of the share, and needs ReplicaReport.snapshot_list. A leader before 0.7
+	// needs HistoryExtent.list.
 	ListStates bool `protobuf:"varint,440,opt,name=list_states,json=listStates,proto3" json:"list_states,omitempty"`
 	// In a group: the share's own stays, and for the group's share also those of former members.
 	Stays []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
 	// Replica.damaged_guid.
-	DamagedGuid   uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
+	DamagedGuid uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
+	// With list_states: when this number changes, the agent reads the snapshots anew, and repeats it in SnapshotList.round.
+	ListRound uint64 `protobuf:"fixed64,480,opt,name=list_round,json=listRound,proto3" json:"list_round,omitempty"`
+	// With role DELETING: see Replica.removal_check.
+	RemovalCheck *RemovalCheck `protobuf:"bytes,481,opt,name=removal_check,json=removalCheck,proto3" json:"removal_check,omitempty"`
+	Pins         []*Pin        `protobuf:"bytes,482,rep,name=pins,proto3" json:"pins,omitempty"`
+	// Set while the replica takes the place of an active one that is drained.
+	Inheritance   *Inheritance `protobuf:"bytes,483,opt,name=inheritance,proto3" json:"inheritance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1185,6 +1193,89 @@ func (x *Assignment) GetDamagedGuid() uint64 {
 	return 0
 }
 
+func (x *Assignment) GetListRound() uint64 {
+	if x != nil {
+		return x.ListRound
+	}
+	return 0
+}
+
+func (x *Assignment) GetRemovalCheck() *RemovalCheck {
+	if x != nil {
+		return x.RemovalCheck
+	}
+	return nil
+}
+
+func (x *Assignment) GetPins() []*Pin {
+	if x != nil {
+		return x.Pins
+	}
+	return nil
+}
+
+func (x *Assignment) GetInheritance() *Inheritance {
+	if x != nil {
+		return x.Inheritance
+	}
+	return nil
+}
+
+// Inheritance makes a replica keep all snapshots of other tools, and those that its fields describe.
+type Inheritance struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The snapshots up to this time.
+	UpTo *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
+	// The states that these copies wait for.
+	Copies        []*Peer `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Inheritance) Reset() {
+	*x = Inheritance{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Inheritance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Inheritance) ProtoMessage() {}
+
+func (x *Inheritance) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
+func (*Inheritance) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Inheritance) GetUpTo() *timestamppb.Timestamp {
+	if x != nil {
+		return x.UpTo
+	}
+	return nil
+}
+
+func (x *Inheritance) GetCopies() []*Peer {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
 // per revision.
 type RootDirectory struct {
@@ -1201,7 +1292,7 @@ type RootDirectory struct {
 
 func (x *RootDirectory) Reset() {
 	*x = RootDirectory{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	mi := &file_tarn_v1_agent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1304,7 @@ func (x *RootDirectory) String() string {
 func (*RootDirectory) ProtoMessage() {}
 
 func (x *RootDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	mi := &file_tarn_v1_agent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1317,7 @@ func (x *RootDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootDirectory.ProtoReflect.Descriptor instead.
 func (*RootDirectory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RootDirectory) GetRevision() uint64 {
@@ -1269,7 +1360,7 @@ type Source struct {
 
 func (x *Source) Reset() {
 	*x = Source{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[10]
+	mi := &file_tarn_v1_agent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1372,7 @@ func (x *Source) String() string {
 func (*Source) ProtoMessage() {}
 
 func (x *Source) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[10]
+	mi := &file_tarn_v1_agent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1385,7 @@ func (x *Source) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Source.ProtoReflect.Descriptor instead.
 func (*Source) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Source) GetReplicaId() string {
@@ -1337,14 +1428,16 @@ type Peer struct {
 	// In the owner's assignment: the peer is an off-site or local copy, which pulls only at its own times.
 	MayRest bool `protobuf:"varint,400,opt,name=may_rest,json=mayRest,proto3" json:"may_rest,omitempty"`
 	// In the owner's assignment: the peer is on an off-site host.
-	Offsite       bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	Offsite bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// In the owner's assignment: the peer takes the owner's place, and is sent all snapshots.
+	Inherits      bool `protobuf:"varint,480,opt,name=inherits,proto3" json:"inherits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[11]
+	mi := &file_tarn_v1_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1356,7 +1449,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[11]
+	mi := &file_tarn_v1_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1369,7 +1462,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Peer) GetReplicaId() string {
@@ -1435,6 +1528,13 @@ func (x *Peer) GetOffsite() bool {
 	return false
 }
 
+func (x *Peer) GetInherits() bool {
+	if x != nil {
+		return x.Inherits
+	}
+	return false
+}
+
 // CloneSource locates the snapshot from which a new share is created, on a pool of the same
 // replication domain.
 type CloneSource struct {
@@ -1451,7 +1551,7 @@ type CloneSource struct {
 
 func (x *CloneSource) Reset() {
 	*x = CloneSource{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[12]
+	mi := &file_tarn_v1_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1563,7 @@ func (x *CloneSource) String() string {
 func (*CloneSource) ProtoMessage() {}
 
 func (x *CloneSource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[12]
+	mi := &file_tarn_v1_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1576,7 @@ func (x *CloneSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneSource.ProtoReflect.Descriptor instead.
 func (*CloneSource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CloneSource) GetShareId() string {
@@ -1526,7 +1626,7 @@ type WantedSnapshot struct {
 
 func (x *WantedSnapshot) Reset() {
 	*x = WantedSnapshot{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[13]
+	mi := &file_tarn_v1_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1538,7 +1638,7 @@ func (x *WantedSnapshot) String() string {
 func (*WantedSnapshot) ProtoMessage() {}
 
 func (x *WantedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[13]
+	mi := &file_tarn_v1_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1551,7 +1651,7 @@ func (x *WantedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedSnapshot.ProtoReflect.Descriptor instead.
 func (*WantedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WantedSnapshot) GetSnapshotId() string {
@@ -1628,7 +1728,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[14]
+	mi := &file_tarn_v1_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1640,7 +1740,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[14]
+	mi := &file_tarn_v1_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1653,7 +1753,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Exports) GetRevision() uint64 {
@@ -1746,7 +1846,7 @@ type ExportRule struct {
 
 func (x *ExportRule) Reset() {
 	*x = ExportRule{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[15]
+	mi := &file_tarn_v1_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1858,7 @@ func (x *ExportRule) String() string {
 func (*ExportRule) ProtoMessage() {}
 
 func (x *ExportRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[15]
+	mi := &file_tarn_v1_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1871,7 @@ func (x *ExportRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportRule.ProtoReflect.Descriptor instead.
 func (*ExportRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExportRule) GetAccessRuleId() string {
@@ -1805,7 +1905,7 @@ type ReplicationOptions struct {
 
 func (x *ReplicationOptions) Reset() {
 	*x = ReplicationOptions{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[16]
+	mi := &file_tarn_v1_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1817,7 +1917,7 @@ func (x *ReplicationOptions) String() string {
 func (*ReplicationOptions) ProtoMessage() {}
 
 func (x *ReplicationOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[16]
+	mi := &file_tarn_v1_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1830,7 +1930,7 @@ func (x *ReplicationOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicationOptions.ProtoReflect.Descriptor instead.
 func (*ReplicationOptions) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicationOptions) GetRateLimit() int64 {
@@ -1890,13 +1990,15 @@ type ReportRequest struct {
 	RestUnchanged bool `protobuf:"varint,370,opt,name=rest_unchanged,json=restUnchanged,proto3" json:"rest_unchanged,omitempty"`
 	// From an off-site host.
 	OverdueBackup *OverdueBackup `protobuf:"bytes,450,opt,name=overdue_backup,json=overdueBackup,proto3" json:"overdue_backup,omitempty"`
+	// The dead-man's last failure, while it lasts and for a day afterwards.
+	FenceFailure  *FenceFailure `protobuf:"bytes,480,opt,name=fence_failure,json=fenceFailure,proto3" json:"fence_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[17]
+	mi := &file_tarn_v1_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1908,7 +2010,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[17]
+	mi := &file_tarn_v1_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1921,7 +2023,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReportRequest) GetHostId() string {
@@ -2092,6 +2194,83 @@ func (x *ReportRequest) GetOverdueBackup() *OverdueBackup {
 	return nil
 }
 
+func (x *ReportRequest) GetFenceFailure() *FenceFailure {
+	if x != nil {
+		return x.FenceFailure
+	}
+	return nil
+}
+
+// FenceFailure describes a dataset that the dead-man could not fence at the end of its lease.
+type FenceFailure struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Error   string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	At      *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
+	// A dataset whose lease has ended is still not fenced.
+	Lasts         bool `protobuf:"varint,4,opt,name=lasts,proto3" json:"lasts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FenceFailure) Reset() {
+	*x = FenceFailure{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FenceFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FenceFailure) ProtoMessage() {}
+
+func (x *FenceFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FenceFailure.ProtoReflect.Descriptor instead.
+func (*FenceFailure) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *FenceFailure) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *FenceFailure) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *FenceFailure) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *FenceFailure) GetLasts() bool {
+	if x != nil {
+		return x.Lasts
+	}
+	return false
+}
+
 type ReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The leader wants a full report, for example because it is newly elected.
@@ -2122,7 +2301,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[18]
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2313,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[18]
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2326,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReportResponse) GetWantFull() bool {
@@ -2227,6 +2406,7 @@ type Inquiry struct {
 	//	*Inquiry_History
 	//	*Inquiry_Copies
 	//	*Inquiry_Arrival
+	//	*Inquiry_Snapshots
 	Question      isInquiry_Question `protobuf_oneof:"question"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2234,7 +2414,7 @@ type Inquiry struct {
 
 func (x *Inquiry) Reset() {
 	*x = Inquiry{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2426,7 @@ func (x *Inquiry) String() string {
 func (*Inquiry) ProtoMessage() {}
 
 func (x *Inquiry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2439,7 @@ func (x *Inquiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inquiry.ProtoReflect.Descriptor instead.
 func (*Inquiry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Inquiry) GetId() string {
@@ -2339,6 +2519,15 @@ func (x *Inquiry) GetArrival() *CheckRecoveryRequest {
 	return nil
 }
 
+func (x *Inquiry) GetSnapshots() *SnapshotsQuestion {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_Snapshots); ok {
+			return x.Snapshots
+		}
+	}
+	return nil
+}
+
 type isInquiry_Question interface {
 	isInquiry_Question()
 }
@@ -2371,6 +2560,10 @@ type Inquiry_Arrival struct {
 	Arrival *CheckRecoveryRequest `protobuf:"bytes,16,opt,name=arrival,proto3,oneof"`
 }
 
+type Inquiry_Snapshots struct {
+	Snapshots *SnapshotsQuestion `protobuf:"bytes,17,opt,name=snapshots,proto3,oneof"`
+}
+
 func (*Inquiry_Retention) isInquiry_Question() {}
 
 func (*Inquiry_Divergent) isInquiry_Question() {}
@@ -2384,6 +2577,8 @@ func (*Inquiry_History) isInquiry_Question() {}
 func (*Inquiry_Copies) isInquiry_Question() {}
 
 func (*Inquiry_Arrival) isInquiry_Question() {}
+
+func (*Inquiry_Snapshots) isInquiry_Question() {}
 
 // InquiryAnswer answers the inquiry of the same id.
 type InquiryAnswer struct {
@@ -2400,6 +2595,7 @@ type InquiryAnswer struct {
 	//	*InquiryAnswer_History
 	//	*InquiryAnswer_Copies
 	//	*InquiryAnswer_Arrival
+	//	*InquiryAnswer_Snapshots
 	Answer        isInquiryAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2407,7 +2603,7 @@ type InquiryAnswer struct {
 
 func (x *InquiryAnswer) Reset() {
 	*x = InquiryAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2615,7 @@ func (x *InquiryAnswer) String() string {
 func (*InquiryAnswer) ProtoMessage() {}
 
 func (x *InquiryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2628,7 @@ func (x *InquiryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InquiryAnswer.ProtoReflect.Descriptor instead.
 func (*InquiryAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *InquiryAnswer) GetId() string {
@@ -2519,6 +2715,15 @@ func (x *InquiryAnswer) GetArrival() *CheckRecoveryResponse {
 	return nil
 }
 
+func (x *InquiryAnswer) GetSnapshots() *SnapshotsAnswer {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_Snapshots); ok {
+			return x.Snapshots
+		}
+	}
+	return nil
+}
+
 type isInquiryAnswer_Answer interface {
 	isInquiryAnswer_Answer()
 }
@@ -2551,6 +2756,10 @@ type InquiryAnswer_Arrival struct {
 	Arrival *CheckRecoveryResponse `protobuf:"bytes,16,opt,name=arrival,proto3,oneof"`
 }
 
+type InquiryAnswer_Snapshots struct {
+	Snapshots *SnapshotsAnswer `protobuf:"bytes,17,opt,name=snapshots,proto3,oneof"`
+}
+
 func (*InquiryAnswer_Retention) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
@@ -2564,6 +2773,8 @@ func (*InquiryAnswer_History) isInquiryAnswer_Answer() {}
 func (*InquiryAnswer_Copies) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Arrival) isInquiryAnswer_Answer() {}
+
+func (*InquiryAnswer_Snapshots) isInquiryAnswer_Answer() {}
 
 // RetentionQuestion asks which snapshots retention would keep and remove under the policy keep.
 type RetentionQuestion struct {
@@ -2581,7 +2792,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2593,7 +2804,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2606,7 +2817,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RetentionQuestion) GetReplicaId() string {
@@ -2654,7 +2865,7 @@ type HistoryQuestion struct {
 
 func (x *HistoryQuestion) Reset() {
 	*x = HistoryQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2666,7 +2877,7 @@ func (x *HistoryQuestion) String() string {
 func (*HistoryQuestion) ProtoMessage() {}
 
 func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2679,7 +2890,7 @@ func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryQuestion.ProtoReflect.Descriptor instead.
 func (*HistoryQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *HistoryQuestion) GetReplicaId() string {
@@ -2726,7 +2937,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +2949,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +2962,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *HistoryAnswer) GetStates() []*HistoryState {
@@ -2782,6 +2993,96 @@ func (x *HistoryAnswer) GetLockedRoot() string {
 	return ""
 }
 
+// SnapshotsQuestion asks for the lists of some replicas, for the plan of a drain.
+type SnapshotsQuestion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaIds    []string               `protobuf:"bytes,1,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotsQuestion) Reset() {
+	*x = SnapshotsQuestion{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotsQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotsQuestion) ProtoMessage() {}
+
+func (x *SnapshotsQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotsQuestion.ProtoReflect.Descriptor instead.
+func (*SnapshotsQuestion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *SnapshotsQuestion) GetReplicaIds() []string {
+	if x != nil {
+		return x.ReplicaIds
+	}
+	return nil
+}
+
+type SnapshotsAnswer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By replica. One whose snapshots are not known is left out.
+	Lists         map[string]*SnapshotList `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotsAnswer) Reset() {
+	*x = SnapshotsAnswer{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotsAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotsAnswer) ProtoMessage() {}
+
+func (x *SnapshotsAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotsAnswer.ProtoReflect.Descriptor instead.
+func (*SnapshotsAnswer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *SnapshotsAnswer) GetLists() map[string]*SnapshotList {
+	if x != nil {
+		return x.Lists
+	}
+	return nil
+}
+
 // DivergentQuestion asks for the details of the divergent copy with this GUID.
 type DivergentQuestion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2792,7 +3093,7 @@ type DivergentQuestion struct {
 
 func (x *DivergentQuestion) Reset() {
 	*x = DivergentQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +3105,7 @@ func (x *DivergentQuestion) String() string {
 func (*DivergentQuestion) ProtoMessage() {}
 
 func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2817,7 +3118,7 @@ func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentQuestion.ProtoReflect.Descriptor instead.
 func (*DivergentQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DivergentQuestion) GetGuid() uint64 {
@@ -2864,7 +3165,7 @@ type ManageQuestion struct {
 
 func (x *ManageQuestion) Reset() {
 	*x = ManageQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2876,7 +3177,7 @@ func (x *ManageQuestion) String() string {
 func (*ManageQuestion) ProtoMessage() {}
 
 func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2889,7 +3190,7 @@ func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageQuestion.ProtoReflect.Descriptor instead.
 func (*ManageQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ManageQuestion) GetDataset() string {
@@ -3003,7 +3304,7 @@ type BaseQuestion struct {
 
 func (x *BaseQuestion) Reset() {
 	*x = BaseQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3015,7 +3316,7 @@ func (x *BaseQuestion) String() string {
 func (*BaseQuestion) ProtoMessage() {}
 
 func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3028,7 +3329,7 @@ func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseQuestion.ProtoReflect.Descriptor instead.
 func (*BaseQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BaseQuestion) GetReplicaId() string {
@@ -3057,7 +3358,7 @@ type PurgeReport struct {
 
 func (x *PurgeReport) Reset() {
 	*x = PurgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3370,7 @@ func (x *PurgeReport) String() string {
 func (*PurgeReport) ProtoMessage() {}
 
 func (x *PurgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3383,7 @@ func (x *PurgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeReport.ProtoReflect.Descriptor instead.
 func (*PurgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeReport) GetGuid() uint64 {
@@ -3122,7 +3423,7 @@ type PoolReport struct {
 
 func (x *PoolReport) Reset() {
 	*x = PoolReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3134,7 +3435,7 @@ func (x *PoolReport) String() string {
 func (*PoolReport) ProtoMessage() {}
 
 func (x *PoolReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3147,7 +3448,7 @@ func (x *PoolReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolReport.ProtoReflect.Descriptor instead.
 func (*PoolReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PoolReport) GetName() string {
@@ -3205,7 +3506,7 @@ type SpaceShortage struct {
 
 func (x *SpaceShortage) Reset() {
 	*x = SpaceShortage{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3518,7 @@ func (x *SpaceShortage) String() string {
 func (*SpaceShortage) ProtoMessage() {}
 
 func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3531,7 @@ func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceShortage.ProtoReflect.Descriptor instead.
 func (*SpaceShortage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SpaceShortage) GetDataset() string {
@@ -3330,14 +3631,16 @@ type ReplicaReport struct {
 	DatasetGuid uint64 `protobuf:"fixed64,450,opt,name=dataset_guid,json=datasetGuid,proto3" json:"dataset_guid,omitempty"`
 	Damaged     bool   `protobuf:"varint,451,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	// The hours of a replica that may be away allow no transfer now.
-	OutsideHours  bool `protobuf:"varint,460,opt,name=outside_hours,json=outsideHours,proto3" json:"outside_hours,omitempty"`
+	OutsideHours bool `protobuf:"varint,460,opt,name=outside_hours,json=outsideHours,proto3" json:"outside_hours,omitempty"`
+	// Set if the assignment has list_states, and the dataset could be read.
+	SnapshotList  *SnapshotList `protobuf:"bytes,480,opt,name=snapshot_list,json=snapshotList,proto3" json:"snapshot_list,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3349,7 +3652,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3362,7 +3665,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReplicaReport) GetReplicaId() string {
@@ -3680,6 +3983,184 @@ func (x *ReplicaReport) GetOutsideHours() bool {
 	return false
 }
 
+func (x *ReplicaReport) GetSnapshotList() *SnapshotList {
+	if x != nil {
+		return x.SnapshotList
+	}
+	return nil
+}
+
+// SnapshotList is a replica's part in the proof that a removal loses nothing.
+type SnapshotList struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Oldest first.
+	Snapshots []*ListedSnapshot `protobuf:"bytes,1,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	Bookmarks []uint64          `protobuf:"fixed64,2,rep,packed,name=bookmarks,proto3" json:"bookmarks,omitempty"`
+	// From the active replica, by copy: the states that it keeps because that copy has not received them.
+	Awaited map[string]*StateList `protobuf:"bytes,3,rep,name=awaited,proto3" json:"awaited,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The Assignment.list_round after which the snapshots were read.
+	Round uint64 `protobuf:"fixed64,4,opt,name=round,proto3" json:"round,omitempty"`
+	// With a removal check: a random number, which the agent replaces after a restart, after five minutes, and when the
+	// dataset gets a snapshot. It obeys only a check with the present number.
+	Challenge uint64 `protobuf:"fixed64,5,opt,name=challenge,proto3" json:"challenge,omitempty"`
+	// The dataset may have data of its own outside these snapshots.
+	OtherData     bool `protobuf:"varint,6,opt,name=other_data,json=otherData,proto3" json:"other_data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotList) Reset() {
+	*x = SnapshotList{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotList) ProtoMessage() {}
+
+func (x *SnapshotList) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotList.ProtoReflect.Descriptor instead.
+func (*SnapshotList) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *SnapshotList) GetSnapshots() []*ListedSnapshot {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *SnapshotList) GetBookmarks() []uint64 {
+	if x != nil {
+		return x.Bookmarks
+	}
+	return nil
+}
+
+func (x *SnapshotList) GetAwaited() map[string]*StateList {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
+}
+
+func (x *SnapshotList) GetRound() uint64 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
+func (x *SnapshotList) GetChallenge() uint64 {
+	if x != nil {
+		return x.Challenge
+	}
+	return 0
+}
+
+func (x *SnapshotList) GetOtherData() bool {
+	if x != nil {
+		return x.OtherData
+	}
+	return false
+}
+
+type ListedSnapshot struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Guid  uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
+	// Empty for tarn's periodic states.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// In seconds since 1970.
+	TakenAt int64 `protobuf:"varint,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	// The age up to which retention keeps it; 4294967295 for ever. 0 if it stays only as a recent snapshot or a base.
+	KeepSeconds uint32 `protobuf:"varint,4,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"`
+	// For a periodic state: the distance of the densest rule that keeps it. 0 if no other state can stand in for it.
+	SlotSeconds   uint32 `protobuf:"varint,5,opt,name=slot_seconds,json=slotSeconds,proto3" json:"slot_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListedSnapshot) Reset() {
+	*x = ListedSnapshot{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListedSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListedSnapshot) ProtoMessage() {}
+
+func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListedSnapshot.ProtoReflect.Descriptor instead.
+func (*ListedSnapshot) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *ListedSnapshot) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
+func (x *ListedSnapshot) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListedSnapshot) GetTakenAt() int64 {
+	if x != nil {
+		return x.TakenAt
+	}
+	return 0
+}
+
+func (x *ListedSnapshot) GetKeepSeconds() uint32 {
+	if x != nil {
+		return x.KeepSeconds
+	}
+	return 0
+}
+
+func (x *ListedSnapshot) GetSlotSeconds() uint32 {
+	if x != nil {
+		return x.SlotSeconds
+	}
+	return 0
+}
+
 // MirrorReport is one host's view of a writable share.
 type MirrorReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3701,13 +4182,15 @@ type MirrorReport struct {
 	Clients []string `protobuf:"bytes,7,rep,name=clients,proto3" json:"clients,omitempty"`
 	// The brick's pool lacks the feature zilsaxattr, so a power cut can lose the records of missed writes.
 	AttributesUnlogged bool `protobuf:"varint,460,opt,name=attributes_unlogged,json=attributesUnlogged,proto3" json:"attributes_unlogged,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The number of files in the directory outvoted; unset until they are counted.
+	OutvotedFiles *int32 `protobuf:"varint,480,opt,name=outvoted_files,json=outvotedFiles,proto3,oneof" json:"outvoted_files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +4202,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +4215,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MirrorReport) GetRevision() uint64 {
@@ -3791,6 +4274,13 @@ func (x *MirrorReport) GetAttributesUnlogged() bool {
 	return false
 }
 
+func (x *MirrorReport) GetOutvotedFiles() int32 {
+	if x != nil && x.OutvotedFiles != nil {
+		return *x.OutvotedFiles
+	}
+	return 0
+}
+
 // Backlog counts the files that have to be healed on another brick.
 type Backlog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3806,7 +4296,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3818,7 +4308,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3831,7 +4321,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Backlog) GetReplicaId() string {
@@ -3881,7 +4371,7 @@ type EarlyPruning struct {
 
 func (x *EarlyPruning) Reset() {
 	*x = EarlyPruning{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3893,7 +4383,7 @@ func (x *EarlyPruning) String() string {
 func (*EarlyPruning) ProtoMessage() {}
 
 func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3906,7 +4396,7 @@ func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
 func (*EarlyPruning) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
@@ -3987,7 +4477,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4489,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4502,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *InUse) GetOpId() string {
@@ -4049,7 +4539,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4061,7 +4551,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4074,7 +4564,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -4122,7 +4612,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4134,7 +4624,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4147,7 +4637,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -4214,7 +4704,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4226,7 +4716,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4239,7 +4729,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -4292,7 +4782,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4304,7 +4794,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4317,7 +4807,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -4385,7 +4875,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4397,7 +4887,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4410,7 +4900,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -4473,7 +4963,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4485,7 +4975,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4498,7 +4988,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -4586,7 +5076,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4598,7 +5088,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4611,7 +5101,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Endpoint) GetId() string {
@@ -4690,7 +5180,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +5192,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4715,7 +5205,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Connections) GetShareId() string {
@@ -4743,7 +5233,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4755,7 +5245,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4768,7 +5258,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Place) GetDataset() string {
@@ -4799,7 +5289,7 @@ type CopiesQuestion struct {
 
 func (x *CopiesQuestion) Reset() {
 	*x = CopiesQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4811,7 +5301,7 @@ func (x *CopiesQuestion) String() string {
 func (*CopiesQuestion) ProtoMessage() {}
 
 func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +5314,7 @@ func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesQuestion.ProtoReflect.Descriptor instead.
 func (*CopiesQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CopiesQuestion) GetPool() string {
@@ -4859,7 +5349,7 @@ type CopiesAnswer struct {
 
 func (x *CopiesAnswer) Reset() {
 	*x = CopiesAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4871,7 +5361,7 @@ func (x *CopiesAnswer) String() string {
 func (*CopiesAnswer) ProtoMessage() {}
 
 func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4884,7 +5374,7 @@ func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesAnswer.ProtoReflect.Descriptor instead.
 func (*CopiesAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CopiesAnswer) GetCopies() []*StoredCopy {
@@ -4948,7 +5438,7 @@ type StoredCopy struct {
 
 func (x *StoredCopy) Reset() {
 	*x = StoredCopy{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4960,7 +5450,7 @@ func (x *StoredCopy) String() string {
 func (*StoredCopy) ProtoMessage() {}
 
 func (x *StoredCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4973,7 +5463,7 @@ func (x *StoredCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredCopy.ProtoReflect.Descriptor instead.
 func (*StoredCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *StoredCopy) GetDataset() string {
@@ -5197,7 +5687,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xe9\x10\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xa2\x12\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -5265,7 +5755,15 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vlist_states\x18\xb8\x03 \x01(\bR\n" +
 	"listStates\x12*\n" +
 	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12\"\n" +
-	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\"c\n" +
+	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\x12\x1e\n" +
+	"\n" +
+	"list_round\x18\xe0\x03 \x01(\x06R\tlistRound\x12;\n" +
+	"\rremoval_check\x18\xe1\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
+	"\x04pins\x18\xe2\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x127\n" +
+	"\vinheritance\x18\xe3\x03 \x01(\v2\x14.tarn.v1.InheritanceR\vinheritance\"e\n" +
+	"\vInheritance\x12/\n" +
+	"\x05up_to\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04upTo\x12%\n" +
+	"\x06copies\x18\x02 \x03(\v2\r.tarn.v1.PeerR\x06copies\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -5275,7 +5773,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xc8\x02\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xe5\x02\n" +
 	"\x04Peer\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
@@ -5286,7 +5784,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\thead_guid\x18\x86\x02 \x01(\x06R\bheadGuid\x12\x19\n" +
 	"\aaddress\x18\xd4\x02 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bmay_rest\x18\x90\x03 \x01(\bR\amayRest\x12\x19\n" +
-	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\"\x82\x01\n" +
+	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\x12\x1b\n" +
+	"\binherits\x18\xe0\x03 \x01(\bR\binherits\"\x82\x01\n" +
 	"\vCloneSource\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +
@@ -5320,7 +5819,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xf3\b\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xb0\t\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -5348,7 +5847,13 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vheld_orders\x18\xd4\x02 \x03(\v2\x12.tarn.v1.HeldOrderR\n" +
 	"heldOrders\x12&\n" +
 	"\x0erest_unchanged\x18\xf2\x02 \x01(\bR\rrestUnchanged\x12>\n" +
-	"\x0eoverdue_backup\x18\xc2\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\"\xe3\x03\n" +
+	"\x0eoverdue_backup\x18\xc2\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\x12;\n" +
+	"\rfence_failure\x18\xe0\x03 \x01(\v2\x15.tarn.v1.FenceFailureR\ffenceFailure\"\x80\x01\n" +
+	"\fFenceFailure\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12*\n" +
+	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
+	"\x05lasts\x18\x04 \x01(\bR\x05lasts\"\xe3\x03\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
@@ -5360,7 +5865,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchanged\x129\n" +
 	"\n" +
 	"full_after\x18\xf3\x02 \x01(\v2\x19.google.protobuf.DurationR\tfullAfterB\x15\n" +
-	"\x13_peer_clock_differs\"\xa1\x03\n" +
+	"\x13_peer_clock_differs\"\xdd\x03\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -5370,9 +5875,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04base\x18\r \x01(\v2\x15.tarn.v1.BaseQuestionH\x00R\x04base\x124\n" +
 	"\ahistory\x18\x0e \x01(\v2\x18.tarn.v1.HistoryQuestionH\x00R\ahistory\x121\n" +
 	"\x06copies\x18\x0f \x01(\v2\x17.tarn.v1.CopiesQuestionH\x00R\x06copies\x129\n" +
-	"\aarrival\x18\x10 \x01(\v2\x1d.tarn.v1.CheckRecoveryRequestH\x00R\aarrivalB\n" +
+	"\aarrival\x18\x10 \x01(\v2\x1d.tarn.v1.CheckRecoveryRequestH\x00R\aarrival\x12:\n" +
+	"\tsnapshots\x18\x11 \x01(\v2\x1a.tarn.v1.SnapshotsQuestionH\x00R\tsnapshotsB\n" +
 	"\n" +
-	"\bquestion\"\xb3\x03\n" +
+	"\bquestion\"\xed\x03\n" +
 	"\rInquiryAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x129\n" +
@@ -5383,7 +5889,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04base\x18\r \x01(\v2\x14.tarn.v1.BaseFindingH\x00R\x04base\x122\n" +
 	"\ahistory\x18\x0e \x01(\v2\x16.tarn.v1.HistoryAnswerH\x00R\ahistory\x12/\n" +
 	"\x06copies\x18\x0f \x01(\v2\x15.tarn.v1.CopiesAnswerH\x00R\x06copies\x12:\n" +
-	"\aarrival\x18\x10 \x01(\v2\x1e.tarn.v1.CheckRecoveryResponseH\x00R\aarrivalB\b\n" +
+	"\aarrival\x18\x10 \x01(\v2\x1e.tarn.v1.CheckRecoveryResponseH\x00R\aarrival\x128\n" +
+	"\tsnapshots\x18\x11 \x01(\v2\x18.tarn.v1.SnapshotsAnswerH\x00R\tsnapshotsB\b\n" +
 	"\x06answer\"\xa1\x01\n" +
 	"\x11RetentionQuestion\x12\x1d\n" +
 	"\n" +
@@ -5404,7 +5911,16 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\x12\x17\n" +
 	"\x06volume\x18\xae\x03 \x01(\bR\x06volume\x12 \n" +
 	"\vlocked_root\x18\xaf\x03 \x01(\tR\n" +
-	"lockedRoot\"'\n" +
+	"lockedRoot\"4\n" +
+	"\x11SnapshotsQuestion\x12\x1f\n" +
+	"\vreplica_ids\x18\x01 \x03(\tR\n" +
+	"replicaIds\"\x9d\x01\n" +
+	"\x0fSnapshotsAnswer\x129\n" +
+	"\x05lists\x18\x01 \x03(\v2#.tarn.v1.SnapshotsAnswer.ListsEntryR\x05lists\x1aO\n" +
+	"\n" +
+	"ListsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.tarn.v1.SnapshotListR\x05value:\x028\x01\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xbe\x03\n" +
 	"\x0eManageQuestion\x12\x18\n" +
@@ -5442,7 +5958,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xe8\x0e\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xa5\x0f\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -5496,7 +6012,25 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\brejoined\x18\xb8\x03 \x01(\bR\brejoined\x12\"\n" +
 	"\fdataset_guid\x18\xc2\x03 \x01(\x06R\vdatasetGuid\x12\x19\n" +
 	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\x12$\n" +
-	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\"\x96\x02\n" +
+	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\x12;\n" +
+	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\"\xc4\x02\n" +
+	"\fSnapshotList\x125\n" +
+	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
+	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
+	"\aawaited\x18\x03 \x03(\v2\".tarn.v1.SnapshotList.AwaitedEntryR\aawaited\x12\x14\n" +
+	"\x05round\x18\x04 \x01(\x06R\x05round\x12\x1c\n" +
+	"\tchallenge\x18\x05 \x01(\x06R\tchallenge\x12\x1d\n" +
+	"\n" +
+	"other_data\x18\x06 \x01(\bR\totherData\x1aN\n" +
+	"\fAwaitedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
+	"\x05value\x18\x02 \x01(\v2\x12.tarn.v1.StateListR\x05value:\x028\x01\"\x99\x01\n" +
+	"\x0eListedSnapshot\x12\x12\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
+	"\btaken_at\x18\x03 \x01(\x03R\atakenAt\x12!\n" +
+	"\fkeep_seconds\x18\x04 \x01(\rR\vkeepSeconds\x12!\n" +
+	"\fslot_seconds\x18\x05 \x01(\rR\vslotSeconds\"\xd6\x02\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
@@ -5506,7 +6040,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\abarrier\x18\x05 \x01(\tR\abarrier\x12\x12\n" +
 	"\x04full\x18\x06 \x01(\bR\x04full\x12\x18\n" +
 	"\aclients\x18\a \x03(\tR\aclients\x120\n" +
-	"\x13attributes_unlogged\x18\xcc\x03 \x01(\bR\x12attributesUnlogged\"k\n" +
+	"\x13attributes_unlogged\x18\xcc\x03 \x01(\bR\x12attributesUnlogged\x12+\n" +
+	"\x0eoutvoted_files\x18\xe0\x03 \x01(\x05H\x00R\routvotedFiles\x88\x01\x01B\x11\n" +
+	"\x0f_outvoted_files\"k\n" +
 	"\aBacklog\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x14\n" +
@@ -5663,7 +6199,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
 	(Squash)(0),                   // 1: tarn.v1.Squash
@@ -5676,222 +6212,248 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*AssignmentsRequest)(nil),    // 8: tarn.v1.AssignmentsRequest
 	(*AssignmentsResponse)(nil),   // 9: tarn.v1.AssignmentsResponse
 	(*Assignment)(nil),            // 10: tarn.v1.Assignment
-	(*RootDirectory)(nil),         // 11: tarn.v1.RootDirectory
-	(*Source)(nil),                // 12: tarn.v1.Source
-	(*Peer)(nil),                  // 13: tarn.v1.Peer
-	(*CloneSource)(nil),           // 14: tarn.v1.CloneSource
-	(*WantedSnapshot)(nil),        // 15: tarn.v1.WantedSnapshot
-	(*Exports)(nil),               // 16: tarn.v1.Exports
-	(*ExportRule)(nil),            // 17: tarn.v1.ExportRule
-	(*ReplicationOptions)(nil),    // 18: tarn.v1.ReplicationOptions
-	(*ReportRequest)(nil),         // 19: tarn.v1.ReportRequest
-	(*ReportResponse)(nil),        // 20: tarn.v1.ReportResponse
-	(*Inquiry)(nil),               // 21: tarn.v1.Inquiry
-	(*InquiryAnswer)(nil),         // 22: tarn.v1.InquiryAnswer
-	(*RetentionQuestion)(nil),     // 23: tarn.v1.RetentionQuestion
-	(*HistoryQuestion)(nil),       // 24: tarn.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),         // 25: tarn.v1.HistoryAnswer
-	(*DivergentQuestion)(nil),     // 26: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 27: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 28: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 29: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 30: tarn.v1.PoolReport
-	(*SpaceShortage)(nil),         // 31: tarn.v1.SpaceShortage
-	(*ReplicaReport)(nil),         // 32: tarn.v1.ReplicaReport
-	(*MirrorReport)(nil),          // 33: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 34: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 35: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 36: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 37: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 38: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 39: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 40: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 41: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 42: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 43: tarn.v1.Endpoint
-	(*Connections)(nil),           // 44: tarn.v1.Connections
-	(*Place)(nil),                 // 45: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 46: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 47: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 48: tarn.v1.StoredCopy
-	(*Host)(nil),                  // 49: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 50: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 51: tarn.v1.PurgeOrder
-	(Role)(0),                     // 52: tarn.v1.Role
-	(*LineageEntry)(nil),          // 53: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 54: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 55: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 56: tarn.v1.Mirror
-	(*Tree)(nil),                  // 57: tarn.v1.Tree
-	(*Offsite)(nil),               // 58: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 59: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 60: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 61: tarn.v1.MemberStay
-	(AccessLevel)(0),              // 62: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 63: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 64: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 65: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 66: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 67: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 68: tarn.v1.OverdueBackup
-	(*GossipOrders)(nil),          // 69: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 70: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 71: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 72: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 73: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 74: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 75: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 76: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 77: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 78: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 79: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 80: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 81: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 82: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 83: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 84: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 85: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 86: tarn.v1.DivergentReason
+	(*Inheritance)(nil),           // 11: tarn.v1.Inheritance
+	(*RootDirectory)(nil),         // 12: tarn.v1.RootDirectory
+	(*Source)(nil),                // 13: tarn.v1.Source
+	(*Peer)(nil),                  // 14: tarn.v1.Peer
+	(*CloneSource)(nil),           // 15: tarn.v1.CloneSource
+	(*WantedSnapshot)(nil),        // 16: tarn.v1.WantedSnapshot
+	(*Exports)(nil),               // 17: tarn.v1.Exports
+	(*ExportRule)(nil),            // 18: tarn.v1.ExportRule
+	(*ReplicationOptions)(nil),    // 19: tarn.v1.ReplicationOptions
+	(*ReportRequest)(nil),         // 20: tarn.v1.ReportRequest
+	(*FenceFailure)(nil),          // 21: tarn.v1.FenceFailure
+	(*ReportResponse)(nil),        // 22: tarn.v1.ReportResponse
+	(*Inquiry)(nil),               // 23: tarn.v1.Inquiry
+	(*InquiryAnswer)(nil),         // 24: tarn.v1.InquiryAnswer
+	(*RetentionQuestion)(nil),     // 25: tarn.v1.RetentionQuestion
+	(*HistoryQuestion)(nil),       // 26: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 27: tarn.v1.HistoryAnswer
+	(*SnapshotsQuestion)(nil),     // 28: tarn.v1.SnapshotsQuestion
+	(*SnapshotsAnswer)(nil),       // 29: tarn.v1.SnapshotsAnswer
+	(*DivergentQuestion)(nil),     // 30: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 31: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 32: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 33: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 34: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 35: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 36: tarn.v1.ReplicaReport
+	(*SnapshotList)(nil),          // 37: tarn.v1.SnapshotList
+	(*ListedSnapshot)(nil),        // 38: tarn.v1.ListedSnapshot
+	(*MirrorReport)(nil),          // 39: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 40: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 41: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 42: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 43: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 44: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 45: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 46: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 47: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 48: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 49: tarn.v1.Endpoint
+	(*Connections)(nil),           // 50: tarn.v1.Connections
+	(*Place)(nil),                 // 51: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 52: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 53: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 54: tarn.v1.StoredCopy
+	nil,                           // 55: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 56: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 57: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 58: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 59: tarn.v1.PurgeOrder
+	(Role)(0),                     // 60: tarn.v1.Role
+	(*LineageEntry)(nil),          // 61: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 62: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 63: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 64: tarn.v1.Mirror
+	(*Tree)(nil),                  // 65: tarn.v1.Tree
+	(*Offsite)(nil),               // 66: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 67: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 68: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 69: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 70: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 71: tarn.v1.Pin
+	(AccessLevel)(0),              // 72: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 73: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 74: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 75: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 76: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 77: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 78: tarn.v1.OverdueBackup
+	(*GossipOrders)(nil),          // 79: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 80: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 81: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 82: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 83: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 84: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 85: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 86: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 87: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 88: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 89: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 90: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 91: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 92: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 93: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 94: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 95: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 96: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 97: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	49,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	49,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	57,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	57,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	7,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	50,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	58,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	10,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	51,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	52,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
-	12,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
-	13,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
-	15,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
-	15,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
-	16,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	50,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	50,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
-	18,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	53,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
-	14,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	54,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	55,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
-	11,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	56,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	57,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	58,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	59,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	60,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	59,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	60,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	13,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
+	14,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
+	16,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
+	16,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
+	17,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
+	58,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	58,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	19,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
+	61,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	15,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
+	62,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	63,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	12,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
+	64,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	65,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	66,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	67,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	68,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	61,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	55,  // 28: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	59,  // 29: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	12,  // 30: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	17,  // 31: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	1,   // 32: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	43,  // 33: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	43,  // 34: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	62,  // 35: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	32,  // 36: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	30,  // 37: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	63,  // 38: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	22,  // 39: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	64,  // 40: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	65,  // 41: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	29,  // 42: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	66,  // 43: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	59,  // 44: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	59,  // 45: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	44,  // 46: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	67,  // 47: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	68,  // 48: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	21,  // 49: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	69,  // 50: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	7,   // 51: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	44,  // 52: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	59,  // 53: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	50,  // 54: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	23,  // 55: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	26,  // 56: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	27,  // 57: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	28,  // 58: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	24,  // 59: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	46,  // 60: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	70,  // 61: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	71,  // 62: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	72,  // 63: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	73,  // 64: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	74,  // 65: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	25,  // 66: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	47,  // 67: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	75,  // 68: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	55,  // 69: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	59,  // 70: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	59,  // 71: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	76,  // 72: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	57,  // 73: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	55,  // 74: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	55,  // 75: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	31,  // 76: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	77,  // 77: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	52,  // 78: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	59,  // 79: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 80: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	78,  // 81: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	37,  // 82: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	79,  // 83: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	38,  // 84: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	80,  // 85: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	39,  // 86: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	39,  // 87: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	64,  // 88: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	81,  // 89: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	36,  // 90: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	82,  // 91: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	35,  // 92: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	33,  // 93: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	45,  // 94: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	83,  // 95: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	34,  // 96: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	50,  // 97: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	59,  // 98: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	59,  // 99: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	59,  // 100: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	59,  // 101: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	59,  // 102: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	41,  // 103: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	41,  // 104: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	41,  // 105: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	50,  // 106: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	50,  // 107: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	50,  // 108: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	59,  // 109: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	48,  // 110: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	60,  // 111: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	59,  // 112: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	84,  // 113: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	59,  // 114: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	59,  // 115: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	84,  // 116: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	85,  // 117: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	59,  // 118: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	59,  // 119: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	61,  // 120: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	86,  // 121: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	59,  // 122: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	5,   // 123: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 124: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	19,  // 125: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	40,  // 126: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 127: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 128: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 129: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	20,  // 130: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	42,  // 131: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 132: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	128, // [128:133] is the sub-list for method output_type
-	123, // [123:128] is the sub-list for method input_type
-	123, // [123:123] is the sub-list for extension type_name
-	123, // [123:123] is the sub-list for extension extendee
-	0,   // [0:123] is the sub-list for field type_name
+	69,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	70,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	71,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	11,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
+	67,  // 31: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	14,  // 32: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
+	63,  // 33: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	67,  // 34: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	13,  // 35: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	18,  // 36: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	1,   // 37: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	49,  // 38: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	49,  // 39: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	72,  // 40: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	36,  // 41: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	34,  // 42: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	73,  // 43: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	24,  // 44: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	74,  // 45: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	75,  // 46: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	33,  // 47: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	76,  // 48: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	67,  // 49: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	67,  // 50: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	50,  // 51: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	77,  // 52: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	78,  // 53: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	21,  // 54: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
+	67,  // 55: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	23,  // 56: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	79,  // 57: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	7,   // 58: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	50,  // 59: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	67,  // 60: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	58,  // 61: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	25,  // 62: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	30,  // 63: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	31,  // 64: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	32,  // 65: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	26,  // 66: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	52,  // 67: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	80,  // 68: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	28,  // 69: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	81,  // 70: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	82,  // 71: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	83,  // 72: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	84,  // 73: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	27,  // 74: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	53,  // 75: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	85,  // 76: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	29,  // 77: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	63,  // 78: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	67,  // 79: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	67,  // 80: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	86,  // 81: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	55,  // 82: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	65,  // 83: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	63,  // 84: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	63,  // 85: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	35,  // 86: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	87,  // 87: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	60,  // 88: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	67,  // 89: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 90: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	88,  // 91: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	43,  // 92: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	89,  // 93: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	44,  // 94: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	90,  // 95: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	45,  // 96: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	45,  // 97: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	74,  // 98: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	91,  // 99: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	42,  // 100: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	92,  // 101: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	41,  // 102: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	39,  // 103: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	51,  // 104: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	93,  // 105: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	37,  // 106: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	38,  // 107: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	56,  // 108: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	40,  // 109: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	58,  // 110: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	67,  // 111: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	67,  // 112: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	67,  // 113: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	67,  // 114: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	67,  // 115: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	47,  // 116: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	47,  // 117: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	47,  // 118: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	58,  // 119: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	58,  // 120: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	58,  // 121: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	67,  // 122: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	54,  // 123: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	68,  // 124: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	67,  // 125: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	94,  // 126: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	67,  // 127: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	67,  // 128: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	94,  // 129: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	95,  // 130: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	67,  // 131: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	67,  // 132: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	69,  // 133: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	96,  // 134: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	67,  // 135: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	37,  // 136: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	97,  // 137: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	5,   // 138: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 139: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	20,  // 140: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	46,  // 141: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 142: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 143: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 144: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	22,  // 145: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	48,  // 146: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 147: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	143, // [143:148] is the sub-list for method output_type
+	138, // [138:143] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -5901,8 +6463,8 @@ func file_tarn_v1_agent_proto_init() {
 	}
 	file_tarn_v1_gossip_proto_init()
 	file_tarn_v1_types_proto_init()
-	file_tarn_v1_agent_proto_msgTypes[18].OneofWrappers = []any{}
-	file_tarn_v1_agent_proto_msgTypes[19].OneofWrappers = []any{
+	file_tarn_v1_agent_proto_msgTypes[20].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[21].OneofWrappers = []any{
 		(*Inquiry_Retention)(nil),
 		(*Inquiry_Divergent)(nil),
 		(*Inquiry_Manage)(nil),
@@ -5910,8 +6472,9 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_History)(nil),
 		(*Inquiry_Copies)(nil),
 		(*Inquiry_Arrival)(nil),
+		(*Inquiry_Snapshots)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[20].OneofWrappers = []any{
+	file_tarn_v1_agent_proto_msgTypes[22].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
 		(*InquiryAnswer_Divergent)(nil),
 		(*InquiryAnswer_Manage)(nil),
@@ -5919,15 +6482,17 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_History)(nil),
 		(*InquiryAnswer_Copies)(nil),
 		(*InquiryAnswer_Arrival)(nil),
+		(*InquiryAnswer_Snapshots)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[35].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[37].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[41].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -209,6 +209,14 @@ const (
 	ProblemKind_PROBLEM_KIND_SCRUB_OVERDUE ProblemKind = 47
 	// A pool cannot keep the acknowledged writes of a writable share through a power cut.
 	ProblemKind_PROBLEM_KIND_WRITES_NOT_DURABLE ProblemKind = 48
+	// A share with automatic failover could not fail over if its active replica were lost now.
+	ProblemKind_PROBLEM_KIND_FAILOVER_UNREADY ProblemKind = 49
+	// Hosts that are evacuated or disabled do not report.
+	ProblemKind_PROBLEM_KIND_MAINTENANCE ProblemKind = 50
+	// A host's dead-man could not stop a share at the end of its lease.
+	ProblemKind_PROBLEM_KIND_FENCE_FAILED ProblemKind = 51
+	// A heal has moved files of a writable share to a replica's directory outvoted.
+	ProblemKind_PROBLEM_KIND_FILES_OUTVOTED ProblemKind = 52
 )
 
 // Enum value maps for ProblemKind.
@@ -263,6 +271,10 @@ var (
 		46: "PROBLEM_KIND_POOL_ERRORS",
 		47: "PROBLEM_KIND_SCRUB_OVERDUE",
 		48: "PROBLEM_KIND_WRITES_NOT_DURABLE",
+		49: "PROBLEM_KIND_FAILOVER_UNREADY",
+		50: "PROBLEM_KIND_MAINTENANCE",
+		51: "PROBLEM_KIND_FENCE_FAILED",
+		52: "PROBLEM_KIND_FILES_OUTVOTED",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":        0,
@@ -314,6 +326,10 @@ var (
 		"PROBLEM_KIND_POOL_ERRORS":        46,
 		"PROBLEM_KIND_SCRUB_OVERDUE":      47,
 		"PROBLEM_KIND_WRITES_NOT_DURABLE": 48,
+		"PROBLEM_KIND_FAILOVER_UNREADY":   49,
+		"PROBLEM_KIND_MAINTENANCE":        50,
+		"PROBLEM_KIND_FENCE_FAILED":       51,
+		"PROBLEM_KIND_FILES_OUTVOTED":     52,
 	}
 )
 
@@ -623,7 +639,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xa7\f\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\xa8\r\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -674,7 +690,11 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x1bPROBLEM_KIND_BACKUP_OVERDUE\x10-\x12\x1c\n" +
 	"\x18PROBLEM_KIND_POOL_ERRORS\x10.\x12\x1e\n" +
 	"\x1aPROBLEM_KIND_SCRUB_OVERDUE\x10/\x12#\n" +
-	"\x1fPROBLEM_KIND_WRITES_NOT_DURABLE\x100B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x1fPROBLEM_KIND_WRITES_NOT_DURABLE\x100\x12!\n" +
+	"\x1dPROBLEM_KIND_FAILOVER_UNREADY\x101\x12\x1c\n" +
+	"\x18PROBLEM_KIND_MAINTENANCE\x102\x12\x1d\n" +
+	"\x19PROBLEM_KIND_FENCE_FAILED\x103\x12\x1f\n" +
+	"\x1bPROBLEM_KIND_FILES_OUTVOTED\x104B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

@@ -3332,8 +3332,8 @@ type CreateReplicaRequest struct {
 	// See Replica.keep and Replica.no_history.
 	Keep      string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
 	NoHistory bool   `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
-	// For a writable share with three replicas: the replica whose place the new one takes. Its data are
-	// kept as a divergent copy.
+	// The replica whose place the new one takes. That of a writable share goes at once, and is kept as a divergent copy.
+	// Any other passes its retention policy on, and goes when its host is drained.
 	Replaces string `protobuf:"bytes,300,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// Full name for the new dataset of a share in place; needs only_host. By default it has the active
 	// replica's name, below its own pool.

@@ -1023,6 +1023,8 @@ const (
 	RetentionReason_RETENTION_REASON_FORMER_POLICY RetentionReason = 14
 	// It is from before the dataset's adoption; see Replica.keeps_earlier.
 	RetentionReason_RETENTION_REASON_EARLIER RetentionReason = 15
+	// It is kept in place of a replica that tarn removes, or has removed.
+	RetentionReason_RETENTION_REASON_INHERITED RetentionReason = 16
 )
 
 // Enum value maps for RetentionReason.
@@ -1044,6 +1046,7 @@ var (
 		13: "RETENTION_REASON_HOLD_TIME",
 		14: "RETENTION_REASON_FORMER_POLICY",
 		15: "RETENTION_REASON_EARLIER",
+		16: "RETENTION_REASON_INHERITED",
 	}
 	RetentionReason_value = map[string]int32{
 		"RETENTION_REASON_UNSPECIFIED":   0,
@@ -1062,6 +1065,7 @@ var (
 		"RETENTION_REASON_HOLD_TIME":     13,
 		"RETENTION_REASON_FORMER_POLICY": 14,
 		"RETENTION_REASON_EARLIER":       15,
+		"RETENTION_REASON_INHERITED":     16,
 	}
 )
 
@@ -4752,8 +4756,14 @@ type Replica struct {
 	DamagedGuid uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
 	// The epoch in which that order holds.
 	DamagedInEpoch uint64 `protobuf:"varint,452,opt,name=damaged_in_epoch,json=damagedInEpoch,proto3" json:"damaged_in_epoch,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Set while tarn deletes the replica by its own choice. Its host destroys nothing until the check has passed.
+	RemovalCheck *RemovalCheck `protobuf:"bytes,480,opt,name=removal_check,json=removalCheck,proto3" json:"removal_check,omitempty"`
+	// The snapshots that it keeps in place of a replica that tarn has removed. Responses leave them out.
+	Pins []*Pin `protobuf:"bytes,481,rep,name=pins,proto3" json:"pins,omitempty"`
+	// Set while an evacuation or a failback waits to promote the replica.
+	QueuedPromotion *QueuedPromotion `protobuf:"bytes,482,opt,name=queued_promotion,json=queuedPromotion,proto3" json:"queued_promotion,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
@@ -5122,6 +5132,27 @@ func (x *Replica) GetDamagedInEpoch() uint64 {
 	return 0
 }
 
+func (x *Replica) GetRemovalCheck() *RemovalCheck {
+	if x != nil {
+		return x.RemovalCheck
+	}
+	return nil
+}
+
+func (x *Replica) GetPins() []*Pin {
+	if x != nil {
+		return x.Pins
+	}
+	return nil
+}
+
+func (x *Replica) GetQueuedPromotion() *QueuedPromotion {
+	if x != nil {
+		return x.QueuedPromotion
+	}
+	return nil
+}
+
 // FormerKeep is a retention policy that has been replaced.
 type FormerKeep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5303,7 +5334,9 @@ type ReplicaObservation struct {
 	// For the active replica of a group, and only for operators: TreeSurvey.left_out.
 	LeftOut []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// Set for a copy that is beyond its RPO, or not in sync.
-	LagReason     LagReason `protobuf:"varint,460,opt,name=lag_reason,json=lagReason,proto3,enum=tarn.v1.LagReason" json:"lag_reason,omitempty"`
+	LagReason LagReason `protobuf:"varint,460,opt,name=lag_reason,json=lagReason,proto3,enum=tarn.v1.LagReason" json:"lag_reason,omitempty"`
+	// For a writable share: the number of files in the replica's directory outvoted.
+	OutvotedFiles int32 `protobuf:"varint,480,opt,name=outvoted_files,json=outvotedFiles,proto3" json:"outvoted_files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5504,6 +5537,13 @@ func (x *ReplicaObservation) GetLagReason() LagReason {
 		return x.LagReason
 	}
 	return LagReason_LAG_REASON_UNSPECIFIED
+}
+
+func (x *ReplicaObservation) GetOutvotedFiles() int32 {
+	if x != nil {
+		return x.OutvotedFiles
+	}
+	return 0
 }
 
 // TransferProgress describes one running stream.
@@ -7840,9 +7880,11 @@ type Host struct {
 	// Output only: the end of the certificate that the host has last reported.
 	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,450,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
 	// Output only: as last reported for each pool, also for disks that are away.
-	Integrity     []*PoolIntegrity `protobuf:"bytes,451,rep,name=integrity,proto3" json:"integrity,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Integrity []*PoolIntegrity `protobuf:"bytes,451,rep,name=integrity,proto3" json:"integrity,omitempty"`
+	// FailBack was called. The leader clears evacuated once the host is up, and no share is leaving it.
+	EvacuationEnds bool `protobuf:"varint,480,opt,name=evacuation_ends,json=evacuationEnds,proto3" json:"evacuation_ends,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Host) Reset() {
@@ -8125,6 +8167,13 @@ func (x *Host) GetIntegrity() []*PoolIntegrity {
 		return x.Integrity
 	}
 	return nil
+}
+
+func (x *Host) GetEvacuationEnds() bool {
+	if x != nil {
+		return x.EvacuationEnds
+	}
+	return false
 }
 
 // DrainTarget is the host to which a drain moves all replicas. A replica that it has already takes
@@ -11453,6 +11502,194 @@ func (x *OverdueBackup) GetError() string {
 	return ""
 }
 
+// RemovalCheck is the last comparison of a replica with those that stay.
+type RemovalCheck struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The SnapshotList.challenge that the check is about; 0 until the host has stopped the replica.
+	Challenge     uint64 `protobuf:"fixed64,1,opt,name=challenge,proto3" json:"challenge,omitempty"`
+	Passed        bool   `protobuf:"varint,2,opt,name=passed,proto3" json:"passed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemovalCheck) Reset() {
+	*x = RemovalCheck{}
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemovalCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemovalCheck) ProtoMessage() {}
+
+func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemovalCheck.ProtoReflect.Descriptor instead.
+func (*RemovalCheck) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *RemovalCheck) GetChallenge() uint64 {
+	if x != nil {
+		return x.Challenge
+	}
+	return 0
+}
+
+func (x *RemovalCheck) GetPassed() bool {
+	if x != nil {
+		return x.Passed
+	}
+	return false
+}
+
+// Pin keeps one snapshot from retention.
+type Pin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Guid  uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
+	// Unset: for ever.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Pin) Reset() {
+	*x = Pin{}
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Pin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Pin) ProtoMessage() {}
+
+func (x *Pin) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Pin.ProtoReflect.Descriptor instead.
+func (*Pin) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *Pin) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
+func (x *Pin) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+// QueuedPromotion is a planned promotion that the leader begins when its target is ready.
+type QueuedPromotion struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	OpId  string                 `protobuf:"bytes,1,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	// It is void in any other epoch of the share.
+	Epoch uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	// It is part of an evacuation, and is void when that ends. Otherwise it is part of a failback.
+	Evacuation bool `protobuf:"varint,4,opt,name=evacuation,proto3" json:"evacuation,omitempty"`
+	// Why the leader has given it up.
+	Failure       string `protobuf:"bytes,5,opt,name=failure,proto3" json:"failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueuedPromotion) Reset() {
+	*x = QueuedPromotion{}
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueuedPromotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueuedPromotion) ProtoMessage() {}
+
+func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueuedPromotion.ProtoReflect.Descriptor instead.
+func (*QueuedPromotion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
+}
+
+func (x *QueuedPromotion) GetOpId() string {
+	if x != nil {
+		return x.OpId
+	}
+	return ""
+}
+
+func (x *QueuedPromotion) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *QueuedPromotion) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *QueuedPromotion) GetEvacuation() bool {
+	if x != nil {
+		return x.Evacuation
+	}
+	return false
+}
+
+func (x *QueuedPromotion) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -11746,7 +11983,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xcf\x10\n" +
+	"replicated\"\xf5\x11\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -11803,7 +12040,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0eplacement_wait\x18\xbc\x03 \x01(\tR\rplacementWait\x125\n" +
 	"\tintegrity\x18\xc2\x03 \x01(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12\"\n" +
 	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\x12)\n" +
-	"\x10damaged_in_epoch\x18\xc4\x03 \x01(\x04R\x0edamagedInEpoch\x1a;\n" +
+	"\x10damaged_in_epoch\x18\xc4\x03 \x01(\x04R\x0edamagedInEpoch\x12;\n" +
+	"\rremoval_check\x18\xe0\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
+	"\x04pins\x18\xe1\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x12D\n" +
+	"\x10queued_promotion\x18\xe2\x03 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x0fqueuedPromotion\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
@@ -11816,7 +12056,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\x90\b\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xb8\b\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -11849,7 +12089,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x10key_file_missing\x18\xe8\x02 \x01(\bR\x0ekeyFileMissing\x123\n" +
 	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x122\n" +
 	"\n" +
-	"lag_reason\x18\xcc\x03 \x01(\x0e2\x12.tarn.v1.LagReasonR\tlagReason\"\xce\x02\n" +
+	"lag_reason\x18\xcc\x03 \x01(\x0e2\x12.tarn.v1.LagReasonR\tlagReason\x12&\n" +
+	"\x0eoutvoted_files\x18\xe0\x03 \x01(\x05R\routvotedFiles\"\xce\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tfrom_guid\x18\x02 \x01(\x06R\bfromGuid\x12\x17\n" +
@@ -12098,7 +12339,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xab\r\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xd5\r\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -12142,7 +12383,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vdrain_moves\x18\xb9\x03 \x03(\v2\x14.tarn.v1.PlannedMoveR\n" +
 	"drainMoves\x12K\n" +
 	"\x13certificate_ends_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x125\n" +
-	"\tintegrity\x18\xc3\x03 \x03(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x1a?\n" +
+	"\tintegrity\x18\xc3\x03 \x03(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12(\n" +
+	"\x0fevacuation_ends\x18\xe0\x03 \x01(\bR\x0eevacuationEnds\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
@@ -12488,7 +12730,21 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0fchecksum_errors\x18\x05 \x01(\bR\x0echecksumErrors\"W\n" +
 	"\rOverdueBackup\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error*\xf9\x04\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"D\n" +
+	"\fRemovalCheck\x12\x1c\n" +
+	"\tchallenge\x18\x01 \x01(\x06R\tchallenge\x12\x16\n" +
+	"\x06passed\x18\x02 \x01(\bR\x06passed\"K\n" +
+	"\x03Pin\x12\x12\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xa8\x01\n" +
+	"\x0fQueuedPromotion\x12\x13\n" +
+	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x120\n" +
+	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1e\n" +
+	"\n" +
+	"evacuation\x18\x04 \x01(\bR\n" +
+	"evacuation\x12\x18\n" +
+	"\afailure\x18\x05 \x01(\tR\afailure*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -12621,7 +12877,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"'REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE\x10\x12\x12%\n" +
 	"!REPLICA_ERROR_CODE_STREAM_REFUSED\x10\x13\x12)\n" +
 	"%REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK\x10\x14\x12(\n" +
-	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\xf0\x03\n" +
+	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\x90\x04\n" +
 	"\x0fRetentionReason\x12 \n" +
 	"\x1cRETENTION_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RETENTION_REASON_NEWEST\x10\x01\x12\x1b\n" +
@@ -12639,7 +12895,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x18RETENTION_REASON_AWAITED\x10\f\x12\x1e\n" +
 	"\x1aRETENTION_REASON_HOLD_TIME\x10\r\x12\"\n" +
 	"\x1eRETENTION_REASON_FORMER_POLICY\x10\x0e\x12\x1c\n" +
-	"\x18RETENTION_REASON_EARLIER\x10\x0f*\x89\x02\n" +
+	"\x18RETENTION_REASON_EARLIER\x10\x0f\x12\x1e\n" +
+	"\x1aRETENTION_REASON_INHERITED\x10\x10*\x89\x02\n" +
 	"\x0fDivergentReason\x12 \n" +
 	"\x1cDIVERGENT_REASON_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19DIVERGENT_REASON_FAILOVER\x10\x01\x12\x1b\n" +
@@ -12757,7 +13014,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 31)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -12876,39 +13133,42 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*CheckRecoveryResponse)(nil), // 114: tarn.v1.CheckRecoveryResponse
 	(*PoolIntegrity)(nil),         // 115: tarn.v1.PoolIntegrity
 	(*OverdueBackup)(nil),         // 116: tarn.v1.OverdueBackup
-	nil,                           // 117: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 118: tarn.v1.Share.MetadataEntry
-	nil,                           // 119: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 120: tarn.v1.Replica.MetadataEntry
-	nil,                           // 121: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 122: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 123: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 124: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 125: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 126: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 127: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 128: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 129: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 130: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 131: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 132: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 133: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 134: tarn.v1.PlannedMove
+	(*RemovalCheck)(nil),          // 117: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 118: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 119: tarn.v1.QueuedPromotion
+	nil,                           // 120: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 121: tarn.v1.Share.MetadataEntry
+	nil,                           // 122: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 123: tarn.v1.Replica.MetadataEntry
+	nil,                           // 124: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 125: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 126: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 127: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 128: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 129: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 130: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 131: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 132: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 133: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 134: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 135: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 136: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 137: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	117, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	132, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	132, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	120, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	135, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	135, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	118, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	133, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	132, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	132, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	121, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	136, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	135, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	135, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	42,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	119, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	122, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	50,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	132, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	135, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	69,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -12919,207 +13179,212 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	34,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	97,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	100, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	132, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	135, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	33,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	111, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
 	35,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	132, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	135, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	38,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	53,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	132, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	135, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
 	39,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	132, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	135, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	132, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	135, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	48,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	49,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	132, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	135, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	47,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	45,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	44,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	132, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	135, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	43,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	46,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
 	107, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	132, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	135, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
 	64,  // 53: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	132, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	132, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	132, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	135, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	135, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	135, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
 	48,  // 57: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
 	44,  // 58: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 59: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	132, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	135, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 61: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 62: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 63: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	132, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	132, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	133, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	132, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	133, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	135, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	135, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	136, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	135, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	136, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	51,  // 69: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	132, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	132, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	135, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	135, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
 	49,  // 72: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
 	63,  // 73: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 74: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 75: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	132, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	132, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	132, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	120, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	135, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	135, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	135, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	123, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
 	69,  // 80: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
 	74,  // 81: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	132, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	135, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
 	57,  // 83: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
 	63,  // 84: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	55,  // 85: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
 	96,  // 86: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	132, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	135, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
 	54,  // 88: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
 	105, // 89: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
 	53,  // 90: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
 	115, // 91: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	132, // 92: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 93: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 94: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	132, // 95: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	132, // 96: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	133, // 97: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	56,  // 98: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 99: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	132, // 100: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	57,  // 101: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 102: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	38,  // 103: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	103, // 104: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	30,  // 105: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	133, // 106: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	133, // 107: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 108: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	132, // 109: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	59,  // 110: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	132, // 111: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	133, // 112: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	133, // 113: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	132, // 114: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 115: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	132, // 116: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	60,  // 117: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	132, // 118: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	61,  // 119: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	132, // 120: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	132, // 121: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	64,  // 122: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 123: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	132, // 124: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	63,  // 125: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	66,  // 126: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	132, // 127: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	132, // 128: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	132, // 129: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	102, // 130: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	132, // 131: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	132, // 132: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	132, // 133: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 134: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	121, // 135: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	132, // 136: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	132, // 137: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	132, // 138: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 139: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 140: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 141: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	132, // 142: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	132, // 143: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 144: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	122, // 145: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	132, // 146: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	132, // 147: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 148: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	123, // 149: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	132, // 150: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	79,  // 151: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 152: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 153: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 154: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	132, // 155: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	132, // 156: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	124, // 157: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	64,  // 158: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	132, // 159: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 160: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	132, // 161: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	75,  // 162: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	132, // 163: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	78,  // 164: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	77,  // 165: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	134, // 166: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	132, // 167: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	115, // 168: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	2,   // 169: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	125, // 170: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	132, // 171: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	126, // 172: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	132, // 173: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	132, // 174: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	133, // 175: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	133, // 176: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 177: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	133, // 178: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	49,  // 179: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	89,  // 180: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	127, // 181: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	132, // 182: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	132, // 183: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	132, // 184: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	132, // 185: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 186: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	132, // 187: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	132, // 188: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	132, // 189: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 190: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	98,  // 191: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 192: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	132, // 193: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 194: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	49,  // 195: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 196: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 197: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	132, // 198: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	101, // 199: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	128, // 200: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	104, // 201: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	129, // 202: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	101, // 203: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	103, // 204: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	133, // 205: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	132, // 206: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	106, // 207: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	132, // 208: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	100, // 209: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	130, // 210: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 211: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	132, // 212: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	131, // 213: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	113, // 214: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	107, // 215: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	132, // 216: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 217: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	132, // 218: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	219, // [219:219] is the sub-list for method output_type
-	219, // [219:219] is the sub-list for method input_type
-	219, // [219:219] is the sub-list for extension type_name
-	219, // [219:219] is the sub-list for extension extendee
-	0,   // [0:219] is the sub-list for field type_name
+	117, // 92: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	118, // 93: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	119, // 94: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	135, // 95: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 96: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 97: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	135, // 98: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	135, // 99: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	136, // 100: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	56,  // 101: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 102: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	135, // 103: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	57,  // 104: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 105: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	38,  // 106: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	103, // 107: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	30,  // 108: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	136, // 109: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	136, // 110: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 111: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	135, // 112: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	59,  // 113: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	135, // 114: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	136, // 115: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	136, // 116: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	135, // 117: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 118: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	135, // 119: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	60,  // 120: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	135, // 121: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	61,  // 122: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	135, // 123: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	135, // 124: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	64,  // 125: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 126: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	135, // 127: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	63,  // 128: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	66,  // 129: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	135, // 130: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	135, // 131: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	135, // 132: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	102, // 133: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	135, // 134: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	135, // 135: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	135, // 136: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 137: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	124, // 138: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	135, // 139: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	135, // 140: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	135, // 141: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 142: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 143: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 144: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	135, // 145: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	135, // 146: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 147: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	125, // 148: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	135, // 149: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	135, // 150: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 151: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	126, // 152: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	135, // 153: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	79,  // 154: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 155: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 156: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 157: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	135, // 158: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	135, // 159: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	127, // 160: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	64,  // 161: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	135, // 162: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 163: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	135, // 164: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	75,  // 165: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	135, // 166: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	78,  // 167: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	77,  // 168: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	137, // 169: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	135, // 170: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	115, // 171: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	2,   // 172: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	128, // 173: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	135, // 174: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	129, // 175: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	135, // 176: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	135, // 177: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	136, // 178: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	136, // 179: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 180: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	136, // 181: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	49,  // 182: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	89,  // 183: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	130, // 184: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	135, // 185: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	135, // 186: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	135, // 187: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	135, // 188: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 189: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	135, // 190: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	135, // 191: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	135, // 192: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 193: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	98,  // 194: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 195: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	135, // 196: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 197: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	49,  // 198: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 199: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 200: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	135, // 201: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	101, // 202: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	131, // 203: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	104, // 204: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	132, // 205: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	101, // 206: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	103, // 207: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	136, // 208: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	135, // 209: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	106, // 210: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	135, // 211: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	100, // 212: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	133, // 213: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 214: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	135, // 215: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	134, // 216: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	113, // 217: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	107, // 218: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	135, // 219: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 220: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	135, // 221: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	135, // 222: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	135, // 223: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	224, // [224:224] is the sub-list for method output_type
+	224, // [224:224] is the sub-list for method input_type
+	224, // [224:224] is the sub-list for extension type_name
+	224, // [224:224] is the sub-list for extension extendee
+	0,   // [0:224] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -13136,7 +13401,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      31,
-			NumMessages:   101,
+			NumMessages:   104,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

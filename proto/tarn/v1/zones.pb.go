@@ -297,7 +297,8 @@ type MoveSharesRequest struct {
 	// Change nothing, and return the plan.
 	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Without dry_run: moves of the plan, 256 at most. The call begins those that it can, and returns the
-	// state of each. Repeat it with the moves that are queued or running.
+	// state of each. Repeat it with the moves that are queued or running. For Evacuate and FailBack no moves stand
+	// for the whole plan, and the leader carries out those that are queued, so that a repetition only reads.
 	Moves         []*Move `protobuf:"bytes,4,rep,name=moves,proto3" json:"moves,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -366,7 +367,7 @@ type MoveSharesResponse struct {
 	Moves []*PlannedMove         `protobuf:"bytes,1,rep,name=moves,proto3" json:"moves,omitempty"`
 	// The names of the hosts that are marked as evacuated, or lose that mark.
 	Hosts []string `protobuf:"bytes,2,rep,name=hosts,proto3" json:"hosts,omitempty"`
-	// FailBack: the names of the hosts that keep the mark, since they are down or a share is still leaving them.
+	// FailBack: the names of the hosts that keep the mark until they are up, and no share is leaving them.
 	StillEvacuated []string `protobuf:"bytes,3,rep,name=still_evacuated,json=stillEvacuated,proto3" json:"still_evacuated,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -194,6 +194,9 @@ type Command struct {
 	//	*Command_EndRecovery
 	//	*Command_EndHostShares
 	//	*Command_SetHostEvacuated
+	//	*Command_CheckRemoval
+	//	*Command_PinSnapshots
+	//	*Command_QueuePromotions
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -931,6 +934,33 @@ func (x *Command) GetSetHostEvacuated() *SetHostEvacuated {
 	return nil
 }
 
+func (x *Command) GetCheckRemoval() *CheckRemoval {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_CheckRemoval); ok {
+			return x.CheckRemoval
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPinSnapshots() *PinSnapshots {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_PinSnapshots); ok {
+			return x.PinSnapshots
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetQueuePromotions() *QueuePromotions {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_QueuePromotions); ok {
+			return x.QueuePromotions
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1222,6 +1252,18 @@ type Command_SetHostEvacuated struct {
 	SetHostEvacuated *SetHostEvacuated `protobuf:"bytes,440,opt,name=set_host_evacuated,json=setHostEvacuated,proto3,oneof"`
 }
 
+type Command_CheckRemoval struct {
+	CheckRemoval *CheckRemoval `protobuf:"bytes,480,opt,name=check_removal,json=checkRemoval,proto3,oneof"`
+}
+
+type Command_PinSnapshots struct {
+	PinSnapshots *PinSnapshots `protobuf:"bytes,481,opt,name=pin_snapshots,json=pinSnapshots,proto3,oneof"`
+}
+
+type Command_QueuePromotions struct {
+	QueuePromotions *QueuePromotions `protobuf:"bytes,482,opt,name=queue_promotions,json=queuePromotions,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1363,6 +1405,12 @@ func (*Command_EndRecovery) isCommand_Verb() {}
 func (*Command_EndHostShares) isCommand_Verb() {}
 
 func (*Command_SetHostEvacuated) isCommand_Verb() {}
+
+func (*Command_CheckRemoval) isCommand_Verb() {}
+
+func (*Command_PinSnapshots) isCommand_Verb() {}
+
+func (*Command_QueuePromotions) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
@@ -2914,8 +2962,10 @@ type DeleteReplica struct {
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ExpectedRevision uint64                 `protobuf:"varint,2,opt,name=expected_revision,json=expectedRevision,proto3" json:"expected_revision,omitempty"`
 	Force            bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// tarn has chosen the deletion, and no person. The replica gets a removal check. With force its dataset stays.
+	Automatic     bool `protobuf:"varint,480,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteReplica) Reset() {
@@ -2965,6 +3015,13 @@ func (x *DeleteReplica) GetExpectedRevision() uint64 {
 func (x *DeleteReplica) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *DeleteReplica) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
 	}
 	return false
 }
@@ -4338,11 +4395,15 @@ func (x *SetHostAdminState) GetTarget() *v1.DrainTarget {
 
 // From command version 11 on.
 type SetHostEvacuated struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Evacuated     bool                   `protobuf:"varint,2,opt,name=evacuated,proto3" json:"evacuated,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Evacuated bool                   `protobuf:"varint,2,opt,name=evacuated,proto3" json:"evacuated,omitempty"`
+	// Host.evacuation_ends.
+	Ends bool `protobuf:"varint,480,opt,name=ends,proto3" json:"ends,omitempty"`
+	// Refuse the command if the host has another revision. 0 for any.
+	ExpectedRevision uint64 `protobuf:"varint,481,opt,name=expected_revision,json=expectedRevision,proto3" json:"expected_revision,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SetHostEvacuated) Reset() {
@@ -4387,6 +4448,20 @@ func (x *SetHostEvacuated) GetEvacuated() bool {
 		return x.Evacuated
 	}
 	return false
+}
+
+func (x *SetHostEvacuated) GetEnds() bool {
+	if x != nil {
+		return x.Ends
+	}
+	return false
+}
+
+func (x *SetHostEvacuated) GetExpectedRevision() uint64 {
+	if x != nil {
+		return x.ExpectedRevision
+	}
+	return 0
 }
 
 type RemoveHost struct {
@@ -7591,11 +7666,174 @@ func (x *EndRecovery) GetHeads() map[string]uint64 {
 	return nil
 }
 
+// CheckRemoval changes the removal checks of a replica, and of the members beside it.
+type CheckRemoval struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By replica. One that has no check any more is skipped.
+	Checks map[string]*v1.RemovalCheck `protobuf:"bytes,1,rep,name=checks,proto3" json:"checks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Take the deletion of these replicas back instead.
+	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemoval) Reset() {
+	*x = CheckRemoval{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemoval) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemoval) ProtoMessage() {}
+
+func (x *CheckRemoval) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemoval.ProtoReflect.Descriptor instead.
+func (*CheckRemoval) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *CheckRemoval) GetChecks() map[string]*v1.RemovalCheck {
+	if x != nil {
+		return x.Checks
+	}
+	return nil
+}
+
+func (x *CheckRemoval) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+// PinSnapshots adds to Replica.pins.
+type PinSnapshots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId     string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	Pins          []*v1.Pin              `protobuf:"bytes,2,rep,name=pins,proto3" json:"pins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PinSnapshots) Reset() {
+	*x = PinSnapshots{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PinSnapshots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PinSnapshots) ProtoMessage() {}
+
+func (x *PinSnapshots) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PinSnapshots.ProtoReflect.Descriptor instead.
+func (*PinSnapshots) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *PinSnapshots) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *PinSnapshots) GetPins() []*v1.Pin {
+	if x != nil {
+		return x.Pins
+	}
+	return nil
+}
+
+// QueuePromotions sets Replica.queued_promotion.
+type QueuePromotions struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By replica. One without an op_id clears the field.
+	Promotions map[string]*v1.QueuedPromotion `protobuf:"bytes,1,rep,name=promotions,proto3" json:"promotions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// If set, a replica that has another op_id queued is skipped.
+	ExpectedOpId  string `protobuf:"bytes,2,opt,name=expected_op_id,json=expectedOpId,proto3" json:"expected_op_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueuePromotions) Reset() {
+	*x = QueuePromotions{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueuePromotions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueuePromotions) ProtoMessage() {}
+
+func (x *QueuePromotions) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueuePromotions.ProtoReflect.Descriptor instead.
+func (*QueuePromotions) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{88}
+}
+
+func (x *QueuePromotions) GetPromotions() map[string]*v1.QueuedPromotion {
+	if x != nil {
+		return x.Promotions
+	}
+	return nil
+}
+
+func (x *QueuePromotions) GetExpectedOpId() string {
+	if x != nil {
+		return x.ExpectedOpId
+	}
+	return ""
+}
+
 var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xef)\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xc4+\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -7689,7 +7927,10 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0ebegin_recovery\x18\xd5\x02 \x01(\v2\x1b.tarn.raft.v1.BeginRecoveryH\x00R\rbeginRecovery\x12?\n" +
 	"\fend_recovery\x18\xd6\x02 \x01(\v2\x19.tarn.raft.v1.EndRecoveryH\x00R\vendRecovery\x12F\n" +
 	"\x0fend_host_shares\x18\xde\x02 \x01(\v2\x1b.tarn.raft.v1.EndHostSharesH\x00R\rendHostShares\x12O\n" +
-	"\x12set_host_evacuated\x18\xb8\x03 \x01(\v2\x1e.tarn.raft.v1.SetHostEvacuatedH\x00R\x10setHostEvacuatedB\x06\n" +
+	"\x12set_host_evacuated\x18\xb8\x03 \x01(\v2\x1e.tarn.raft.v1.SetHostEvacuatedH\x00R\x10setHostEvacuated\x12B\n" +
+	"\rcheck_removal\x18\xe0\x03 \x01(\v2\x1a.tarn.raft.v1.CheckRemovalH\x00R\fcheckRemoval\x12B\n" +
+	"\rpin_snapshots\x18\xe1\x03 \x01(\v2\x1a.tarn.raft.v1.PinSnapshotsH\x00R\fpinSnapshots\x12K\n" +
+	"\x10queue_promotions\x18\xe2\x03 \x01(\v2\x1d.tarn.raft.v1.QueuePromotionsH\x00R\x0fqueuePromotionsB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -7818,11 +8059,12 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x11\n" +
 	"\x03now\x18\xde\x02 \x01(\bR\x03now\"(\n" +
 	"\rEndHostShares\x12\x17\n" +
-	"\ahost_id\x18\x01 \x01(\tR\x06hostId\"b\n" +
+	"\ahost_id\x18\x01 \x01(\tR\x06hostId\"\x81\x01\n" +
 	"\rDeleteReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"N\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\x12\x1d\n" +
+	"\tautomatic\x18\xe0\x03 \x01(\bR\tautomatic\"N\n" +
 	"\x0fUnmanageReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\"\xb3\x03\n" +
@@ -7928,10 +8170,12 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"adminState\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12#\n" +
 	"\rend_addresses\x18\x04 \x01(\bR\fendAddresses\x12,\n" +
-	"\x06target\x18\x05 \x01(\v2\x14.tarn.v1.DrainTargetR\x06target\"@\n" +
+	"\x06target\x18\x05 \x01(\v2\x14.tarn.v1.DrainTargetR\x06target\"\x83\x01\n" +
 	"\x10SetHostEvacuated\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
-	"\tevacuated\x18\x02 \x01(\bR\tevacuated\"\x1c\n" +
+	"\tevacuated\x18\x02 \x01(\bR\tevacuated\x12\x13\n" +
+	"\x04ends\x18\xe0\x03 \x01(\bR\x04ends\x12,\n" +
+	"\x11expected_revision\x18\xe1\x03 \x01(\x04R\x10expectedRevision\"\x1c\n" +
 	"\n" +
 	"RemoveHost\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"?\n" +
@@ -8207,7 +8451,25 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"HeadsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01*\xa7\x02\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xb8\x01\n" +
+	"\fCheckRemoval\x12>\n" +
+	"\x06checks\x18\x01 \x03(\v2&.tarn.raft.v1.CheckRemoval.ChecksEntryR\x06checks\x12\x16\n" +
+	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x1aP\n" +
+	"\vChecksEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.tarn.v1.RemovalCheckR\x05value:\x028\x01\"O\n" +
+	"\fPinSnapshots\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\x12 \n" +
+	"\x04pins\x18\x02 \x03(\v2\f.tarn.v1.PinR\x04pins\"\xdf\x01\n" +
+	"\x0fQueuePromotions\x12M\n" +
+	"\n" +
+	"promotions\x18\x01 \x03(\v2-.tarn.raft.v1.QueuePromotions.PromotionsEntryR\n" +
+	"promotions\x12$\n" +
+	"\x0eexpected_op_id\x18\x02 \x01(\tR\fexpectedOpId\x1aW\n" +
+	"\x0fPromotionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x05value:\x028\x01*\xa7\x02\n" +
 	"\n" +
 	"MirrorStep\x12\x1b\n" +
 	"\x17MIRROR_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -8234,7 +8496,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -8323,65 +8585,73 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*BeginRecovery)(nil),         // 84: tarn.raft.v1.BeginRecovery
 	(*FoundCopy)(nil),             // 85: tarn.raft.v1.FoundCopy
 	(*EndRecovery)(nil),           // 86: tarn.raft.v1.EndRecovery
-	nil,                           // 87: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 88: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 89: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 90: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	nil,                           // 91: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 92: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 93: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 94: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 95: tarn.raft.v1.EndRecovery.HeadsEntry
-	(*timestamppb.Timestamp)(nil), // 96: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 97: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 98: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 99: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 100: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 101: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 102: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 103: tarn.v1.Share
-	(*v1.Replica)(nil),            // 104: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 105: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 106: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 107: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 108: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 109: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 110: tarn.v1.User
-	(*v1.Lock)(nil),               // 111: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 112: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 113: tarn.v1.QuotaExceeded
-	(*v1.ShareOrigin)(nil),        // 114: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 115: google.protobuf.Duration
-	(v1.Status)(0),                // 116: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 117: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 118: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 119: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 120: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 121: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 122: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 123: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 124: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 125: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 126: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 127: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 128: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 129: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 130: tarn.v1.HostState
-	(*v1.PoolIntegrity)(nil),      // 131: tarn.v1.PoolIntegrity
-	(*v1.UnknownReplica)(nil),     // 132: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 133: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 134: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 135: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 136: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 137: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 138: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 139: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 140: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 141: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 142: tarn.v1.RecoveryGoal
+	(*CheckRemoval)(nil),          // 87: tarn.raft.v1.CheckRemoval
+	(*PinSnapshots)(nil),          // 88: tarn.raft.v1.PinSnapshots
+	(*QueuePromotions)(nil),       // 89: tarn.raft.v1.QueuePromotions
+	nil,                           // 90: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 91: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 92: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 93: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	nil,                           // 94: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 95: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 96: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 97: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 98: tarn.raft.v1.EndRecovery.HeadsEntry
+	nil,                           // 99: tarn.raft.v1.CheckRemoval.ChecksEntry
+	nil,                           // 100: tarn.raft.v1.QueuePromotions.PromotionsEntry
+	(*timestamppb.Timestamp)(nil), // 101: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 102: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 103: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 104: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 105: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 106: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 107: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 108: tarn.v1.Share
+	(*v1.Replica)(nil),            // 109: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 110: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 111: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 112: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 113: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 114: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 115: tarn.v1.User
+	(*v1.Lock)(nil),               // 116: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 117: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 118: tarn.v1.QuotaExceeded
+	(*v1.ShareOrigin)(nil),        // 119: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 120: google.protobuf.Duration
+	(v1.Status)(0),                // 121: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 122: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 123: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 124: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 125: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 126: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 127: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 128: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 129: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 130: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 131: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 132: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 133: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 134: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 135: tarn.v1.HostState
+	(*v1.PoolIntegrity)(nil),      // 136: tarn.v1.PoolIntegrity
+	(*v1.UnknownReplica)(nil),     // 137: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 138: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 139: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 140: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 141: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 142: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 143: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 144: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 145: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 146: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 147: tarn.v1.RecoveryGoal
+	(*v1.Pin)(nil),                // 148: tarn.v1.Pin
+	(*v1.RemovalCheck)(nil),       // 149: tarn.v1.RemovalCheck
+	(*v1.QueuedPromotion)(nil),    // 150: tarn.v1.QueuedPromotion
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	96,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	101, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8441,13 +8711,13 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	97,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	98,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	102, // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	103, // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	80,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	80,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	99,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	100, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	101, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	104, // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	105, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	106, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
 	81,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
 	83,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
@@ -8455,142 +8725,150 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	86,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
 	21,  // 72: tarn.raft.v1.Command.end_host_shares:type_name -> tarn.raft.v1.EndHostShares
 	46,  // 73: tarn.raft.v1.Command.set_host_evacuated:type_name -> tarn.raft.v1.SetHostEvacuated
-	96,  // 74: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 75: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	102, // 76: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	103, // 77: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	104, // 78: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	105, // 79: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	106, // 80: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	107, // 81: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	108, // 82: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	109, // 83: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	110, // 84: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	111, // 85: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	112, // 86: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	97,  // 87: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	98,  // 88: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	113, // 89: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	102, // 90: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	103, // 91: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	104, // 92: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	114, // 93: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
-	87,  // 94: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	103, // 95: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	115, // 96: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	96,  // 97: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	14,  // 98: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	116, // 99: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	104, // 100: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	88,  // 101: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	104, // 102: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	89,  // 103: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	117, // 104: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	118, // 105: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	115, // 106: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	115, // 107: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	90,  // 108: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	116, // 109: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	119, // 110: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	115, // 111: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	105, // 112: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	91,  // 113: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	120, // 114: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	116, // 115: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	106, // 116: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	111, // 117: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	121, // 118: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	120, // 119: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	111, // 120: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	122, // 121: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	107, // 122: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	108, // 123: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	123, // 124: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	124, // 125: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	109, // 126: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	96,  // 127: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	96,  // 128: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	110, // 129: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	110, // 130: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	49,  // 131: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	57,  // 132: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	58,  // 133: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	59,  // 134: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	62,  // 135: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	125, // 136: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	60,  // 137: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	61,  // 138: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	116, // 139: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	119, // 140: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	126, // 141: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	127, // 142: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	96,  // 143: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	128, // 144: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	129, // 145: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	96,  // 146: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	96,  // 147: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	116, // 148: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	96,  // 149: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	130, // 150: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	130, // 151: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	96,  // 152: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	131, // 153: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
-	116, // 154: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	64,  // 155: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	79,  // 156: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	63,  // 157: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 158: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	132, // 159: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	96,  // 160: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	96,  // 161: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	133, // 162: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	134, // 163: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	125, // 164: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	69,  // 165: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	115, // 166: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	96,  // 167: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	115, // 168: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	102, // 169: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	103, // 170: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	104, // 171: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	105, // 172: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	135, // 173: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	106, // 174: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	107, // 175: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	125, // 176: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	108, // 177: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	49,  // 178: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	136, // 179: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	51,  // 180: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 181: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	77,  // 182: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	109, // 183: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	111, // 184: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	99,  // 185: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	101, // 186: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	97,  // 187: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	98,  // 188: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	136, // 189: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	137, // 190: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	109, // 191: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	138, // 192: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	139, // 193: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	92,  // 194: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	82,  // 195: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	93,  // 196: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	140, // 197: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	141, // 198: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	94,  // 199: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	85,  // 200: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	103, // 201: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	104, // 202: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	142, // 203: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	95,  // 204: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	205, // [205:205] is the sub-list for method output_type
-	205, // [205:205] is the sub-list for method input_type
-	205, // [205:205] is the sub-list for extension type_name
-	205, // [205:205] is the sub-list for extension extendee
-	0,   // [0:205] is the sub-list for field type_name
+	87,  // 74: tarn.raft.v1.Command.check_removal:type_name -> tarn.raft.v1.CheckRemoval
+	88,  // 75: tarn.raft.v1.Command.pin_snapshots:type_name -> tarn.raft.v1.PinSnapshots
+	89,  // 76: tarn.raft.v1.Command.queue_promotions:type_name -> tarn.raft.v1.QueuePromotions
+	101, // 77: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 78: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	107, // 79: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	108, // 80: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	109, // 81: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	110, // 82: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	111, // 83: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	112, // 84: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	113, // 85: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	114, // 86: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	115, // 87: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	116, // 88: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	117, // 89: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	102, // 90: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	103, // 91: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	118, // 92: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	107, // 93: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	108, // 94: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	109, // 95: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	119, // 96: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	90,  // 97: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	108, // 98: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	120, // 99: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	101, // 100: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	14,  // 101: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
+	121, // 102: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	109, // 103: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	91,  // 104: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	109, // 105: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	92,  // 106: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	122, // 107: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	123, // 108: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	120, // 109: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	120, // 110: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	93,  // 111: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	121, // 112: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	124, // 113: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	120, // 114: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	110, // 115: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	94,  // 116: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	125, // 117: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	121, // 118: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	111, // 119: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	116, // 120: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	126, // 121: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	125, // 122: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	116, // 123: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	127, // 124: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	112, // 125: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	113, // 126: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	128, // 127: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	129, // 128: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	114, // 129: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	101, // 130: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	101, // 131: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	115, // 132: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	115, // 133: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	49,  // 134: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	57,  // 135: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	58,  // 136: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	59,  // 137: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	62,  // 138: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	130, // 139: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	60,  // 140: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	61,  // 141: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	121, // 142: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	124, // 143: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	131, // 144: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	132, // 145: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	101, // 146: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	133, // 147: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	134, // 148: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	101, // 149: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	101, // 150: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	121, // 151: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	101, // 152: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	135, // 153: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	135, // 154: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	101, // 155: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	136, // 156: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
+	121, // 157: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	64,  // 158: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	79,  // 159: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	63,  // 160: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 161: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	137, // 162: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	101, // 163: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	101, // 164: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	138, // 165: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	139, // 166: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	130, // 167: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	69,  // 168: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	120, // 169: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	101, // 170: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	120, // 171: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	107, // 172: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	108, // 173: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	109, // 174: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	110, // 175: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	140, // 176: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	111, // 177: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	112, // 178: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	130, // 179: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	113, // 180: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	49,  // 181: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	141, // 182: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	51,  // 183: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 184: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	77,  // 185: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	114, // 186: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	116, // 187: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	104, // 188: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	106, // 189: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	102, // 190: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	103, // 191: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	141, // 192: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	142, // 193: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	114, // 194: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	143, // 195: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	144, // 196: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	95,  // 197: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	82,  // 198: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	96,  // 199: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	145, // 200: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	146, // 201: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	97,  // 202: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	85,  // 203: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	108, // 204: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	109, // 205: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	147, // 206: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	98,  // 207: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	99,  // 208: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
+	148, // 209: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
+	100, // 210: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
+	149, // 211: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
+	150, // 212: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
+	213, // [213:213] is the sub-list for method output_type
+	213, // [213:213] is the sub-list for method input_type
+	213, // [213:213] is the sub-list for extension type_name
+	213, // [213:213] is the sub-list for extension extendee
+	0,   // [0:213] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -8671,6 +8949,9 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_EndRecovery)(nil),
 		(*Command_EndHostShares)(nil),
 		(*Command_SetHostEvacuated)(nil),
+		(*Command_CheckRemoval)(nil),
+		(*Command_PinSnapshots)(nil),
+		(*Command_QueuePromotions)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -8719,7 +9000,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   95,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,87 @@
+package replicate
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"tarn/agent/inventory"
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// A deletion that tarn has chosen has a removal check. The worker stops the replica, and reports its snapshots with a
+// random challenge. It destroys the dataset only when the leader has passed the check for that challenge. So an order
+// that arrives late destroys nothing.
+
+// challengeLife is how long the leader's answer to a challenge counts.
+const challengeLife = 5 * time.Minute
+
+// challenge is SnapshotList.challenge, with the state of the dataset that it stands for.
+type challenge struct {
+	number    uint64
+	made      time.Time
+	newest    uint64 // the createtxg of the newest snapshot
+	otherData bool
+}
+
+// renewChallenge replaces a challenge that is old, or whose dataset has got new data.
+func (s *state) renewChallenge(now time.Time) {
+	if s.a.GetRemovalCheck() == nil {
+		return
+	}
+	// The monotonic clock stands still while the machine is suspended.
+	c, newest := s.challenge, s.f.versions.Newest().CreateTXG
+	old := max(now.Sub(c.made), now.Round(0).Sub(c.made)) > challengeLife
+	otherData := newest != 0 && s.f.ds.Written > 0 && s.f.marks.Role != inventory.RolePrimary // see unsent for that one
+	if old || newest > c.newest || newest == c.newest && otherData != c.otherData {
+		s.challenge = challenge{rand.Uint64() | 1, now, newest, otherData}
+	}
+}
+
+// awaitsCheck reports whether the dataset may not be destroyed yet.
+func (s *state) awaitsCheck() bool {
+	check := s.a.GetRemovalCheck()
+	return check != nil && !(check.GetPassed() && check.GetChallenge() == s.challenge.number)
+}
+
+// listable returns the versions for a SnapshotList, without the empty snapshots that another tool has added to a copy.
+// It returns nil if they are not known.
+func (w *Worker) listable() *zfs.History {
+	s := &w.s
+	switch {
+	case !s.looked || w.failures[doIdle] != nil || s.f.away != "" || s.f.moved != nil:
+		return nil
+	case s.f.ds == nil || !s.own() || s.gone:
+		return &zfs.History{}
+	}
+	versions := s.f.versions
+	if head := s.head(); head.GUID != versions.Newest().GUID {
+		versions = slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return v.CreateTXG > head.CreateTXG })
+	}
+	if s.a.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE { // each brick takes tarn's snapshots itself
+		versions = slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return !naming.IsForeign(v.Name) })
+	}
+	return &versions
+}
+
+// Snapshots returns the replica's list as of its last report, or nil. Any goroutine may call it.
+func (w *Worker) Snapshots() *tarnv1.SnapshotList {
+	w.mu.Lock()
+	a, versions := w.assigned, w.view.listable
+	w.mu.Unlock()
+	if versions == nil {
+		return nil
+	}
+	return w.pruner.List(a, *versions)
+}
+
+// snapshotList returns the list for the report, or nil.
+func (w *Worker) snapshotList() *tarnv1.SnapshotList {
+	list := w.Snapshots()
+	if list != nil {
+		list.Round, list.Challenge, list.OtherData = w.s.a.GetListRound(), w.s.challenge.number, w.s.challenge.otherData
+	}
+	return list
+}

@@ -1,0 +1,57 @@
+package retention
+
+import (
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	"pgregory.net/rapid"
+
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// TestListHasAllThatRetentionKeeps, for any reason but being new.
+func TestListHasAllThatRetentionKeeps(t *testing.T) {
+	r := newRig(t)
+	rapid.Check(t, func(t *rapid.T) {
+		p, versions := anyPolicy(t), zfs.History(anySnapshots(t))
+		a, shift := &tarnv1.Assignment{Keep: &tarnv1.KeepPolicy{Claims: p.claims}}, time.Since(versions.Newest().Creation)
+		for _, rule := range p.rules {
+			a.Keep.Rules = append(a.Keep.Rules, &tarnv1.KeepRule{UpTo: durationpb.New(rule.upTo), Every: durationpb.New(rule.every)})
+		}
+		for i := range versions {
+			versions[i].Creation = versions[i].Creation.Add(shift - time.Minute)
+		}
+		versions = append(versions, version(1<<20, naming.Replication("s", 1, 1<<20, time.Now()), 0))
+		versions[len(versions)-1].Creation = time.Now()
+		pruner := New(r.pruner.cfg)
+		list := pruner.List(a, versions).GetSnapshots()
+		judged := pruner.inputFromAssignment(a, versions, nil, pruner.now(versions)).decide().judged
+		for i, j := range judged[:len(judged)-1] {
+			if slices.ContainsFunc(j.reasons, func(r reason) bool { return r.kind != whyRecent }) && list[i].GetKeepSeconds() == 0 {
+				t.Fatalf("%v stays for %v, and is listed as %v", j.of, j.reasons, list[i])
+			}
+		}
+	})
+}
+
+func TestInheritedSnapshotsStay(t *testing.T) {
+	r := newRig(t)
+	r.pruner.cfg.Received = func() Periods { return Always }
+	r.snapshots("pinned", "expired", "other", "newest")
+	left := func() zfs.History { r.run(); _, all, _ := r.fs.Peek(testDataset); return all }
+	r.a.Inheritance = &tarnv1.Inheritance{}
+	all := left()
+	if len(all) != 4 || r.pruner.List(r.a, all).GetSnapshots()[0].GetKeepSeconds() != 0 {
+		t.Fatalf("during the drain it has %v", r.pruner.List(r.a, all))
+	}
+	r.a.Inheritance, r.a.Pins = nil, []*tarnv1.Pin{{Guid: uint64(all[0].GUID)}, {Guid: uint64(all[1].GUID), Until: &timestamppb.Timestamp{Seconds: 1}}}
+	if all = left(); !slices.Equal(names(all), []string{"pinned", "newest"}) || r.pruner.List(r.a, all).GetSnapshots()[0].GetKeepSeconds() != math.MaxUint32 {
+		t.Errorf("afterwards it has %v", r.pruner.List(r.a, all))
+	}
+}

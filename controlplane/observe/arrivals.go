@@ -1,0 +1,28 @@
+package observe
+
+import "time"
+
+// arrival is the first attempt of a new agent to register.
+type arrival struct {
+	session string
+	at      time.Time
+}
+
+// Arrives records that an agent asks to be registered. Only the first attempt since the host's last report counts, so
+// that an agent which crashes again and again holds up no failover.
+func (s *State) Arrives(hostID, session string, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	first, known := s.arrivals[hostID]
+	if seen := s.hosts[hostID]; !known || first.session != session && seen != nil && seen.At.After(first.at) {
+		s.arrivals[hostID] = arrival{session, now}
+	}
+}
+
+// Arriving reports whether a host has just started, and has yet to report. After a boot it is let in only when wait,
+// which is lease.wait, has passed. An agent that asked while the host still reported is on a clone.
+func (s *Snapshot) Arriving(hostID string, wait time.Duration) bool {
+	first, known := s.arrivals[hostID]
+	seen := s.Hosts[hostID]
+	return known && (seen == nil || !seen.At.After(first.at)) && s.Now.Sub(first.at) < wait+2*s.TTL
+}

@@ -1,0 +1,194 @@
+package reconcile
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/assignment"
+	"tarn/internal/display"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// briefly is the longest age, in seconds, for whose end a removal waits without calling for an operator.
+const briefly = 3600
+
+// comparison is the result of comparing the snapshots of a replica with those of the replicas that stay.
+type comparison struct {
+	*layout
+	old *tarnv1.Replica
+	// keepers are the replicas that stay, and are well. final means that old has stopped for its removal check.
+	keepers []*tarnv1.Replica
+	final   bool
+
+	// unlisted is a replica whose list is needed, and is missing or older than the check.
+	unlisted *tarnv1.Replica
+	// sole names the snapshots that no keeper has. lasting means that one of them is kept for more than an hour.
+	sole      []string
+	lasting   bool
+	otherData bool
+	// stranded is a copy whose base old has, and the active replica has not.
+	stranded *tarnv1.Replica
+	// pins has, by replica, the snapshots that it would remove earlier than old.
+	pins map[string][]*tarnv1.Pin
+	// arriving means that a keeper has yet to receive such a snapshot, and may then need no pin.
+	arriving bool
+}
+
+// compare compares rep, and each member beside it, with the replicas that stay. Off-site and local copies are no
+// keepers: their disks may be taken away at any time.
+func (l *layout) compare(rep *tarnv1.Replica) *comparison {
+	c := &comparison{layout: l, old: rep, final: rep.GetRemovalCheck() != nil, pins: map[string][]*tarnv1.Pin{}}
+	c.keepers = l.all(func(o *tarnv1.Replica) bool { return o != rep && l.good(o) && (o == l.owner || !l.leaves(o)) })
+	if !slices.Contains(c.keepers, l.owner) && (c.final || !raftfsm.Mirrored(l.share.Share)) {
+		c.unlisted = l.owner
+	}
+	for s, part := range l.parts(rep) {
+		if !s.report(part.GetId()).GetGone() {
+			c.add(s, part)
+		}
+	}
+	return c
+}
+
+// listOf returns a replica's list of snapshots. It is nil unless its host lives, and has followed the present epoch.
+func (r *round) listOf(s *shareFacts, rep *tarnv1.Replica) *tarnv1.SnapshotList {
+	if report := s.report(rep.GetId()); report != nil && !r.lost(rep) && report.GetObservedEpoch() == s.fencing.GetEpoch() {
+		return cmp.Or(report.GetSnapshotList(), r.lists[rep.GetId()])
+	}
+	return nil
+}
+
+// list is listOf for the comparison. The final one takes only lists that were read after the challenge.
+func (c *comparison) list(s *shareFacts, root *tarnv1.Replica) *tarnv1.SnapshotList {
+	rep := c.view.Beside(s.Share, root)
+	list, check := c.listOf(s, rep), rep.GetRemovalCheck()
+	if list == nil || check != nil && (check.GetChallenge() == 0 || check.GetChallenge() != list.GetChallenge()) ||
+		check == nil && c.final && list.GetRound() != assignment.ListRound(s.replicas) {
+		c.unlisted = cmp.Or(c.unlisted, root)
+		return nil
+	}
+	return list
+}
+
+// add compares one dataset.
+func (c *comparison) add(s *shareFacts, part *tarnv1.Replica) {
+	own, kept := c.list(s, c.old), holdings{}
+	for _, keeper := range c.keepers {
+		kept[c.view.Beside(s.Share, keeper).GetId()] = c.list(s, keeper)
+	}
+	if c.unlisted != nil {
+		return
+	}
+	c.otherData = c.otherData || own.GetOtherData()
+	find, active := kept.finder(), kept[s.owner()]
+	follows := !c.final && c.good(c.old) && !raftfsm.Mirrored(s.Share)
+	for _, snap := range own.GetSnapshots() {
+		isHead := snap == newest(own)
+		justSent := follows && snap.GetTakenAt() >= newest(active).GetTakenAt() // the list of its source is older
+		if snap.GetKeepSeconds() == 0 && (!isHead || hasBase(active, snap.GetGuid())) || justSent || s.isDeleted(snap) {
+			continue
+		}
+		switch on, other := find(snap); {
+		case other == nil:
+			c.sole, c.lasting = append(c.sole, s.snapshotName(snap)), c.lasting || isHead || snap.GetKeepSeconds() > briefly
+		case other.GetKeepSeconds() < snap.GetKeepSeconds():
+			c.pins[on], c.arriving = append(c.pins[on], c.pin(other, snap.GetKeepSeconds())), c.arriving || kept.behind(snap)
+		}
+	}
+	for o := range c.laggards(s, part) {
+		if base := s.baseOf(o); hasBase(own, base) && !hasBase(active, base) {
+			c.stranded = o
+		}
+	}
+}
+
+// pin returns the pin that keeps a snapshot up to an age, at least.
+func (c *comparison) pin(snap *tarnv1.ListedSnapshot, seconds uint32) *tarnv1.Pin {
+	pin := &tarnv1.Pin{Guid: snap.GetGuid()}
+	if seconds != math.MaxUint32 {
+		pin.Until = &timestamppb.Timestamp{Seconds: max(c.now.Unix(), snap.GetTakenAt()) + int64(seconds)}
+	}
+	return pin
+}
+
+// refuted reports whether old is known to have data that it would not be enough to wait for.
+func (c *comparison) refuted() bool {
+	allWell := !slices.ContainsFunc(c.home, func(o *tarnv1.Replica) bool { return !c.good(o) && !c.lost(o) })
+	return c.unlisted == nil && (c.otherData || allWell && (c.lasting || c.stranded != nil))
+}
+
+// objection returns the reason why old has to stay, or the zero step.
+func (c *comparison) objection() step {
+	id := c.old.GetId()
+	switch {
+	case c.unlisted != nil:
+		return c.awaitList(c.unlisted)
+	case c.otherData:
+		s := c.waits("for replica %s on %s, which may have outvoted files; see `tarn runbook TarnFilesOutvoted`", id, c.hostName(c.old))
+		s.stuck = c.share.report(id).GetMirror().GetOutvotedFiles() > 0
+		return s
+	case len(c.sole) > 0 && !c.lasting:
+		return c.waits("until %s that only replica %s has will have expired, within an hour", display.Plural(len(c.sole), "recent state"), id)
+	case len(c.sole) > 0:
+		s := c.blocked("waits: replica %s has %d more states of the share's history than the replicas that stay: %s. "+
+			"`tarn runbook history on one replica` says how to keep them; `tarn replica delete %[1]s` gives them up", id, len(c.sole), display.Some(c.sole))
+		s.stuck = c.settled(c.old) || c.share.report(id).GetError() != nil || raftfsm.Mirrored(c.share.Share) // else it may yet put them aside
+		return s
+	case c.stranded != nil:
+		return c.awaitLaggard(c.stranded, c.old)
+	}
+	return step{}
+}
+
+func (l *layout) awaitList(rep *tarnv1.Replica) step {
+	if !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())) {
+		return l.blocked("waits for the upgrade of %s, whose agent cannot list the snapshots of replica %s", l.hostName(rep), rep.GetId())
+	}
+	s := l.waits("for %s to list the snapshots of replica %s; see `tarn replica show %[2]s`", l.hostName(rep), rep.GetId())
+	s.stuck = l.flawsOf(l.share, rep)&flawFailed != 0
+	return s
+}
+
+func (c *comparison) awaitPins() step {
+	if len(c.pins) == 0 {
+		return step{}
+	}
+	return c.waits("for the other replicas to keep the snapshots of %s as long as it would have", c.old.GetId())
+}
+
+// pinCommands returns the commands for the pins that the log does not have yet.
+func (c *comparison) pinCommands() (commands []*raftv1.Command) {
+	for _, id := range slices.Sorted(maps.Keys(c.pins)) {
+		rep, _ := c.view.Replica(id)
+		until := map[uint64]int64{}
+		for _, pin := range rep.GetPins() {
+			until[pin.GetGuid()] = max(until[pin.GetGuid()], cmp.Or(pin.GetUntil().GetSeconds(), math.MaxInt64))
+		}
+		pins := slices.DeleteFunc(c.pins[id], func(pin *tarnv1.Pin) bool {
+			return until[pin.GetGuid()] >= cmp.Or(pin.GetUntil().GetSeconds(), math.MaxInt64)-60 // it was made within the last minute
+		})
+		if len(pins) > 0 && !c.arriving {
+			commands = append(commands, &raftv1.Command{Verb: &raftv1.Command_PinSnapshots{PinSnapshots: &raftv1.PinSnapshots{ReplicaId: id, Pins: pins}}})
+		}
+	}
+	return commands
+}
+
+// isDeleted reports whether a user has deleted the snapshot.
+func (s *shareFacts) isDeleted(snap *tarnv1.ListedSnapshot) bool {
+	return slices.ContainsFunc(s.snapshots, func(f snapshotFacts) bool {
+		return f.GetGuid() == snap.GetGuid() && f.GetDeleting() && !f.GetUnmanaging() && !f.GetFromHistory()
+	})
+}
+
+// snapshotName returns MEMBER@NAME. A periodic state is named by its time.
+func (s *shareFacts) snapshotName(snap *tarnv1.ListedSnapshot) string {
+	return s.GetMemberName() + "@" + cmp.Or(snap.GetName(), stamp(time.Unix(snap.GetTakenAt(), 0)))
+}

@@ -1,0 +1,91 @@
+package reconcile
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// flawText describes a flaw to people and to programs. Its remedy may be empty.
+type flawText struct {
+	why, remedy string
+	obstacle    tarnv1.FailoverObstacle
+}
+
+var flawTexts = map[flaws]flawText{
+	flawActive:     {"it is the active replica", "", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_IS_ACTIVE},
+	flawGoing:      {"it is being removed", "", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_BEING_REMOVED},
+	flawHostDown:   {"its host is down", "start it", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN},
+	flawHostLate:   {"its host is down", "start it", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN},
+	flawPoolLost:   {"its pool is gone or suspended", "repair or import the pool", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST},
+	flawUnreported: {"its host has not said yet what it holds", "", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED},
+	flawNoData:     {"it has no data yet", "", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA},
+	flawLostZone:   {"it is in the same zone", "", tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SAME_ZONE},
+	flawKeyUnknown: {"the share is encrypted, and the replica's host has not said yet whether it has the key", "try again in a few seconds",
+		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
+	flawNoKey: {"the share is encrypted, and its key is not on the replica's host, or does not fit", "ask the operator to copy it there",
+		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
+	flawLacksMember:            {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA},
+	flawLacksReachableSnapshot: {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING},
+
+	flawOffsite:       {why: "it is off-site"},
+	flawLocal:         {why: "it is a local copy"},
+	flawFailed:        {why: "it is in error"},
+	flawUnavailable:   {why: "it is not available"},
+	flawNotReady:      {why: "it does not follow the active replica yet"},
+	flawLacksSnapshot: {why: "it lacks a snapshot that had been replicated"},
+	flawNoDeadman:     {why: "the dead-man of the replica's host is not running, so that host gets no lease", remedy: "run `tarn doctor` there"},
+	flawNoExport:      {why: "the NFS server of the replica's host is not running, or cannot export it", remedy: "run `tarn doctor` there"},
+	flawStorageHangs:  {why: "the storage of the replica's host does not respond", remedy: "run `tarn doctor` there"},
+	flawDamaged:       {why: "the replica's pool has found data of it that it cannot read", remedy: "promote another replica, or this one by force"},
+	flawSuspect: {why: "the replica's pool cannot read some data, which may be the replica's",
+		remedy: "promote another replica, or accept that with --force --reason WHY"},
+}
+
+// explainFlaw describes the gravest of a replica's flaws. It names the member that has it.
+func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, operator bool) (why, remedy string) {
+	flaw := all.gravest()
+	if r.ownFlaws(s, rep)&flaw == 0 {
+		for m, beside := range r.takers(s, rep) {
+			if r.ownFlaws(m, beside)&flaw != 0 {
+				why, remedy = r.explainFlaw(m, beside, flaw, operator)
+				return fmt.Sprintf("member %q: %s", m.GetName(), why), remedy
+			}
+		}
+	}
+	text, report := flawTexts[flaw], s.report(rep.GetId())
+	switch {
+	case flaw == flawNoKey && operator:
+		text.why = "the share is encrypted and its key is not on host " + r.hostName(rep) + ", or does not fit"
+		text.remedy = "copy the key file from the active replica's host to " + report.GetKeyFile() + "; the agent loads it by itself"
+	case flaw == flawProperties:
+		text.why = "the replica does not have the share's " + strings.Join(report.GetDifferingProperties(), ", ") + ", so that the wrong people could use its files"
+	case flaw == flawAhead:
+		text.why, text.remedy = "the replica is ahead", RollbackAdvice(r.view.Promotable(rep))
+	case flaw == flawUnreachable:
+		text.why, text.remedy = "clients would not reach it: "+r.view.ReplicaUnreachable(s.Share, rep), "correct that"
+	case flaw == flawLacksMember:
+		text.why, text.remedy = fmt.Sprintf("member %q has no copy there", r.uncopied(s, rep).GetName()), "`tarn group promote --force` goes without it"
+	case flaw == flawLacksReachableSnapshot:
+		for _, lost := range s.lostSnapshots(report) {
+			if lost.GetReplicated() && r.replicaHolding(s, lost) != "" {
+				text.why = "it lacks snapshot " + cmp.Or(lost.GetName(), lost.GetSnapshotId()) + ", which another replica has"
+			}
+		}
+	}
+	return text.why, cmp.Or(text.remedy, "`tarn replica show "+rep.GetId()+"` says why")
+}
+
+// whyNot returns the description of the gravest of a replica's flaws, which any user of the share may read.
+func (r *round) whyNot(s *shareFacts, rep *tarnv1.Replica, all flaws) string {
+	why, _ := r.explainFlaw(s, rep, all, false)
+	return why
+}
+
+// advise returns that description for an operator, with its remedy.
+func (r *round) advise(s *shareFacts, rep *tarnv1.Replica, all flaws) string {
+	why, remedy := r.explainFlaw(s, rep, all, true)
+	return why + "; " + remedy
+}

@@ -1,0 +1,127 @@
+package reconcile
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"tarn/controlplane/assignment"
+	"tarn/controlplane/observe"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// purpose says how a decision treats the flaws of a replica. It ignores those in none of its sets.
+type purpose struct {
+	// forbids: the replica is refused.
+	forbids flaws
+	// waits: the replica is accepted, and the owner is not stopped until the flaws have gone.
+	waits flaws
+	// avoids: a replica without the flaws is preferred.
+	avoids flaws
+}
+
+// The table of purposes. docs/reference/promotion.md has it in words.
+var (
+	forPlanned = purpose{
+		forbids: noCopy | flawPoolLost | noKey | cannotServe | unsound | flawProperties | flawAhead | flawUnreachable | flawLacksMember,
+		waits:   absent | flawNoData | flawNotReady,
+	}
+	// forMove is an evacuation, a failback or a drain.
+	forMove = purpose{
+		forbids: forPlanned.forbids&^flawKeyUnknown | flawHostDown | flawFailed | flawUnavailable,
+		waits:   forPlanned.waits | flawKeyUnknown,
+		avoids:  flawBehind | flawEndsAddress | flawDraining | flawExtra,
+	}
+	// forForce is a person's forced promotion of one replica after its owner was lost, and forEarlyForce before that.
+	forForce      = purpose{forbids: flawActive | flawGoing | noKey, waits: absent | flawNoData}
+	forEarlyForce = purpose{forbids: forForce.forbids | cannotServe, waits: forForce.waits}
+	// forHostFailover is a person's failover of a host or a zone.
+	forHostFailover = purpose{
+		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot,
+		avoids:  cannotServe | unsound | flawFailed | flawProperties | flawUnreachable | maintenance,
+	}
+	forAutoFailover = purpose{
+		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
+			flawUnreachable | flawLacksSnapshot,
+		avoids: flawHostLate | unsound | flawProperties | maintenance,
+	}
+	// forAddress is the move of a writable share's service address.
+	forAddress = purpose{forbids: flawNoData, waits: flawNotReady, avoids: flawActive | flawNoDeadman | flawUnreachable | flawBehind | maintenance}
+	// forPromise is the count of the replicas that protect a share.
+	forPromise = purpose{forbids: absent | flawFailed | flawUnavailable | unsound | flawLacksMember | flawNotReady | flawBehind}
+)
+
+// bars returns the flaws with which a replica cannot take over now.
+func (p purpose) bars() flaws { return p.forbids | p.waits }
+
+// compare orders the flaws of two replicas for a promotion without loss, the better first.
+func (p purpose) compare(a, b flaws) int {
+	by := func(set flaws) int { return cmp.Compare((a & set).weight(), (b & set).weight()) }
+	return cmp.Or(by(p.forbids), by(p.waits), by(p.avoids))
+}
+
+// penalty returns the time by which a copy has to be newer than a flawless one to be preferred in a failover.
+func (p purpose) penalty(s *shareFacts, f flaws) (d time.Duration) {
+	const slight = flawHostLate | flawUnreachable | maintenance
+	if f&p.avoids&^slight != 0 {
+		d = time.Hour
+	}
+	if f&p.avoids&slight != 0 {
+		d += assignment.RPO(s.Share)
+	}
+	return d
+}
+
+// promotionPurpose returns the purpose of a promotion of one replica.
+func (r *round) promotionPurpose(s *shareFacts, force bool) purpose {
+	switch {
+	case !force:
+		return forPlanned
+	case s.fenced() || r.ownerSilent(s):
+		return forForce
+	}
+	return forEarlyForce
+}
+
+// Judge says which copies can take over. It is valid for one view, and not safe for concurrent use.
+type Judge struct{ r *round }
+
+// NewJudge returns a Judge.
+func NewJudge(policy Policy, view *raftfsm.View, observed *observe.Snapshot) Judge {
+	return Judge{&round{policy: policy, view: view, obs: observed, now: observed.Now}}
+}
+
+// Refusal returns why the hosts' reports forbid the promotion of a replica, or "". The state machine refuses the flaws
+// that it can see itself. Only the text for an operator names hosts and files.
+func (j Judge) Refusal(share *tarnv1.Share, target *tarnv1.Replica, force, operator bool) string {
+	const stored = noCopy | flawUnreachable | flawLacksMember
+	s := j.r.facts(share)
+	found := j.r.flawsOf(s, target) & j.r.promotionPurpose(s, force).forbids &^ stored
+	if found == 0 {
+		return ""
+	}
+	why, remedy := j.r.explainFlaw(s, target, found, operator)
+	return why + "; nothing was stopped: " + remedy
+}
+
+// Rank sorts the possible targets of an evacuation, the best first.
+func (j Judge) Rank(share *tarnv1.Share, targets []*tarnv1.Replica) {
+	s := j.r.facts(share)
+	slices.SortStableFunc(targets, func(a, b *tarnv1.Replica) int { return forMove.compare(j.r.flawsOf(s, a), j.r.flawsOf(s, b)) })
+}
+
+// Unready returns why a share with automatic failover could not fail over if its owner were lost now, or "". It waits
+// for the reports that follow a change of the leader or of the owner.
+func (j Judge) Unready(share *tarnv1.Share) string {
+	r, s := j.r, j.r.facts(share)
+	lineage := s.fencing.GetLineage()
+	young := r.obs.Now.Sub(r.obs.Since) < 2*r.obs.TTL || len(lineage) > 0 && r.within(lineage[len(lineage)-1].GetAt(), 2*r.obs.TTL)
+	if !s.failsOverItself() || young || r.ownerSilent(s) {
+		return ""
+	}
+	if choice := r.chooseAfterHostLoss(s); choice.target == nil {
+		return choice.reason
+	}
+	return ""
+}

@@ -1,0 +1,164 @@
+package reconcile
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// condemn drains the copy on b until its deletion is in the log.
+func (w *world) condemn() {
+	w.t.Helper()
+	w.must(replacement("b", nil))
+	for range 100 {
+		if w.run(tick); w.replicaOn("s", "b").GetRemovalCheck() != nil {
+			return
+		}
+	}
+	w.t.Fatalf("the copy is not deleted")
+}
+
+func (w *world) setCapability(host, key, value string) {
+	h, _ := w.fsm.View().Host(host)
+	h = proto.CloneOf(h)
+	h.Capabilities[key] = value
+	w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
+}
+
+// TestLateOrder: the host is cut off before or after the check has passed, and something changes until it is back.
+func TestLateOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(*world)
+		want      string
+		orphans   int
+	}{
+		"nothing":                 {func(*world) {}, "A c", 0},
+		"a new leader":            {(*world).lead, "A c", 0},
+		"the owner dies":          {func(w *world) { w.hosts["a"].cut = true }, "A b c", 0},
+		"the heir dies":           {func(w *world) { w.hosts["c"].cut = true }, "A b c", 0},
+		"a snapshot vanishes":     {func(w *world) { w.giveOldStates(map[string]uint64{"a": 2}) }, "A c", 1},
+		"its agent is downgraded": {func(w *world) { w.setCapability("b", raftfsm.ProofCapability, "") }, "A c", 1},
+		"a person deletes it, too": {func(w *world) {
+			w.giveOldStates(map[string]uint64{"a": 2})
+			w.must(deleteOf(w.replicaOn("s", "b")))
+		}, "A c", 0},
+	} {
+		for _, passed := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " ", passed), func(t *testing.T) {
+				w := copiedWorld(t)
+				w.giveOldStates(map[string]uint64{"a": 3, "b": 3})
+				for w.condemn(); passed && !w.replicaOn("s", "b").GetRemovalCheck().GetPassed(); {
+					w.run(tick)
+				}
+				w.hosts["b"].cut = true
+				w.run(time.Minute)
+				c.meanwhile(w)
+				w.run(time.Minute)
+				w.hosts["b"].cut = false
+				if w.after(time.Minute, c.want); len(w.hosts["b"].orphans) != c.orphans || raftfsm.IsGoing(w.replicaOn("s", "b")) {
+					t.Errorf("it has %d orphans, and the replica %v", len(w.hosts["b"].orphans), w.replicaOn("s", "b"))
+				}
+			})
+		}
+	}
+}
+
+func TestDeletionOfAGroupIsTakenBack(t *testing.T) {
+	w := groupWorld(t, "x", "x/y")
+	w.condemn()
+	w.hosts["a"].cut, w.hosts["c"].cut = true, true
+	w.after(time.Minute, "A b c")
+	w.promote("s", "b", "op", tarnv1.PromotionMode_PROMOTION_MODE_FORCED, 0)
+	if w.after(time.Minute, "a B c"); len(w.hosts["b"].data) != 3 {
+		t.Errorf("it has the datasets %v", w.hosts["b"].datasets())
+	}
+}
+
+func TestHostThatCannotListKeepsItsDataset(t *testing.T) {
+	for _, older := range []bool{false, true} {
+		w := copiedWorld(t)
+		if w.hosts["b"].cut = !older; older {
+			w.setCapability("b", raftfsm.ProofCapability, "")
+		}
+		w.run(time.Minute)
+		w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c", Force: true}))
+		w.after(time.Minute, "A c")
+		w.hosts["b"].cut = false
+		if w.run(time.Minute); len(w.hosts["b"].orphans) != 1 {
+			t.Errorf("older %t: the dataset is destroyed", older)
+		}
+	}
+}
+
+func TestMoveKeepsTheCopyWithTheKey(t *testing.T) {
+	w := zoneWorld(t, "a a2 b")
+	for name, h := range w.hosts {
+		w.setCapability(name, "tarn:encryption", "true")
+		h.adds = &tarnv1.ReplicaReport{KeyState: tarnv1.KeyState_KEY_STATE_AVAILABLE}
+	}
+	w.setAdmin("b", disabled)
+	w.specs = map[string]string{"tarn:encryption": "true", "tarn:replicas": "2"}
+	w.addShare("s", "a", "dr", 10*time.Second)
+	w.after(2*time.Minute, "A a2")
+	w.hosts["b"].adds.KeyState = tarnv1.KeyState_KEY_STATE_MISSING
+	w.setAdmin("b", enabled)
+	w.after(time.Minute, "A a2 b")
+	if why := PlacementWait(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.replicaOn("s", "b")); !strings.Contains(why, "copy the key file") {
+		t.Errorf("it waits because %q", why)
+	}
+	w.hosts["b"].adds.KeyState = tarnv1.KeyState_KEY_STATE_AVAILABLE
+	w.after(time.Minute, "A b")
+}
+
+// TestOrdinaryDrainsOfTheFleetEnd, with writes, snapshots by hand, and an off-site copy that is away.
+func TestOrdinaryDrainsOfTheFleetEnd(t *testing.T) {
+	f := newFleet(t, "a b c d", func(_ string, from ...string) string { return from[0] })
+	f.play("alone hand:owner user:owner 5s write:owner 5s box:owner write:owner 5s write:owner 20s drain:owner" + strings.Repeat(" write:owner 1s", 90) + " box:owner 60s")
+	if a := f.hosts["a"]; len(a.data)+len(a.orphans)+len(f.ledger.aside) > 0 || len(f.ledger.owed) == 0 {
+		t.Errorf("%d datasets, %d orphans and %d divergent states are left: %q", len(a.data), len(a.orphans), len(f.ledger.aside), f.drainObstacles("a"))
+	}
+	f.ledger.checkDebts()
+}
+
+func TestSlots(t *testing.T) {
+	const day = 86400
+	find := holdings{"r": {Snapshots: []*tarnv1.ListedSnapshot{{Guid: 1, TakenAt: 5 * day}, {Guid: 2, TakenAt: 7 * day, Name: "by-hand"}}}}.finder()
+	for _, c := range []struct {
+		at    int64
+		slot  uint32
+		found bool
+	}{{5 * day, day, true}, {4*day + 1, day, true}, {4 * day, day, false}, {5*day + 1, day, false}, {5 * day, 0, false}, {7 * day, day, false}} {
+		if _, other := find(&tarnv1.ListedSnapshot{Guid: 9, TakenAt: c.at, SlotSeconds: c.slot}); other != nil != c.found {
+			t.Errorf("%+v: %v stands in", c, other)
+		}
+	}
+}
+
+func TestBaseThatIsOnlyABookmarkIsNotPassedOn(t *testing.T) {
+	has := &tarnv1.SnapshotList{Bookmarks: []uint64{1}, Snapshots: []*tarnv1.ListedSnapshot{{Guid: 2, TakenAt: 2}, {Guid: 3, TakenAt: 3}}}
+	gets := &tarnv1.SnapshotList{Snapshots: has.GetSnapshots()}
+	if passesOn(has, gets, 1, nil) || !passesOn(has, gets, 2, []uint64{3}) || !passesOn(has, gets, 7, nil) {
+		t.Error("only the bookmark is to hold the drain up")
+	}
+}
+
+func TestOutvotedFilesHoldADrain(t *testing.T) {
+	w := newMirrorWorld(t, "a", "b", "c")
+	first := w.bricks["first"]
+	first.outvoted = 1
+	w.must(replacement("a", nil))
+	if w.run(time.Minute); w.bricks["first"] == nil || !strings.Contains(fmt.Sprint(w.drainObstacles("a")), "outvoted") {
+		t.Errorf("the obstacles are %q", w.drainObstacles("a"))
+	}
+	first.outvoted = 0
+	if w.run(time.Minute); len(w.bricks) != 1 || w.bricks["first"] != nil || len(w.aside) > 0 {
+		t.Errorf("the bricks are %v, and %d are put aside", w.bricks, len(w.aside))
+	}
+}
