@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"tarn/agent/adoption"
 	"tarn/agent/divergent"
@@ -64,7 +65,7 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		a.Arrival, err = e.checkArrival(ctx, q.Arrival)
 		out.Answer = a
 	case *tarnv1.Inquiry_Snapshots:
-		out.Answer, err = &tarnv1.InquiryAnswer_Snapshots{Snapshots: e.listSnapshots(q.Snapshots)}, nil
+		out.Answer, err = &tarnv1.InquiryAnswer_Snapshots{Snapshots: e.listSnapshots(ctx, q.Snapshots)}, nil
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
 		a.Base, err = e.foreseeBase(ctx, q.Base)
@@ -83,11 +84,13 @@ func (e *examiner) worker(replicaID string) (*replicate.Worker, error) {
 	return nil, fmt.Errorf("replica %s: %w", replicaID, errNotHere)
 }
 
-func (e *examiner) listSnapshots(q *tarnv1.SnapshotsQuestion) *tarnv1.SnapshotsAnswer {
-	out := &tarnv1.SnapshotsAnswer{Lists: map[string]*tarnv1.SnapshotList{}}
+// listSnapshots reads each pool once. It leaves out the replicas of a pool that cannot be read.
+func (e *examiner) listSnapshots(ctx context.Context, q *tarnv1.SnapshotsQuestion) *tarnv1.SnapshotsAnswer {
+	out, asked := &tarnv1.SnapshotsAnswer{Lists: map[string]*tarnv1.SnapshotList{}}, time.Now()
 	for _, id := range q.GetReplicaIds() {
 		if worker := e.workers.worker(id); worker != nil {
-			if list := worker.Snapshots(); list != nil {
+			versions, err := e.trees.poolOf(worker.Dataset()).Versions(ctx, time.Since(asked), worker.Dataset())
+			if list := worker.Snapshots(versions.Of[worker.Dataset()]); err == nil && list != nil {
 				out.Lists[id] = list
 			}
 		}

@@ -66,20 +66,25 @@ func (w *Worker) listable() *zfs.History {
 	return &versions
 }
 
-// Snapshots returns the replica's list as of its last report, or nil. Any goroutine may call it.
-func (w *Worker) Snapshots() *tarnv1.SnapshotList {
+// Snapshots returns the replica's list as of its last report, without the snapshots that a newer listing lacks. It is nil
+// if they are not known. Any goroutine may call it.
+func (w *Worker) Snapshots(newer zfs.History) *tarnv1.SnapshotList {
 	w.mu.Lock()
 	a, versions := w.assigned, w.view.listable
 	w.mu.Unlock()
 	if versions == nil {
 		return nil
 	}
-	return w.pruner.List(a, *versions)
+	present := map[string]bool{}
+	for _, v := range newer {
+		present[v.Name] = true
+	}
+	return w.pruner.List(a, slices.DeleteFunc(slices.Clone(*versions), func(v zfs.Version) bool { return !present[v.Name] }))
 }
 
 // snapshotList returns the list for the report, or nil.
 func (w *Worker) snapshotList() *tarnv1.SnapshotList {
-	list := w.Snapshots()
+	list := w.Snapshots(w.s.f.versions)
 	if list != nil {
 		list.Round, list.Challenge, list.OtherData = w.s.a.GetListRound(), w.s.challenge.number, w.s.challenge.otherData
 	}

@@ -2,16 +2,11 @@ package reconcile
 
 import (
 	"cmp"
-	"maps"
-	"math"
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"tarn/controlplane/assignment"
 	"tarn/internal/display"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -89,17 +84,18 @@ func (c *comparison) add(s *shareFacts, part *tarnv1.Replica) {
 	c.otherData = c.otherData || own.GetOtherData()
 	find, active := kept.finder(), kept[s.owner()]
 	follows := !c.final && c.good(c.old) && !raftfsm.Mirrored(s.Share)
-	for _, snap := range own.GetSnapshots() {
-		isHead := snap == newest(own)
+	for i, snap := range own.GetSnapshots() {
+		// Its writes may be of another branch of the history, so no other state stands in for it.
+		forked := snap == newest(own) && !hasBase(active, snap.GetGuid())
 		justSent := follows && snap.GetTakenAt() >= newest(active).GetTakenAt() // the list of its source is older
-		if snap.GetKeepSeconds() == 0 && (!isHead || hasBase(active, snap.GetGuid())) || justSent || s.isDeleted(snap) {
+		if snap.GetKeepSeconds() == 0 && !forked || justSent || s.isDeleted(snap) {
 			continue
 		}
 		switch on, other := find(snap); {
-		case other == nil:
-			c.sole, c.lasting = append(c.sole, s.snapshotName(snap)), c.lasting || isHead || snap.GetKeepSeconds() > briefly
+		case other == nil || forked && other.GetGuid() != snap.GetGuid():
+			c.sole, c.lasting = append(c.sole, s.snapshotName(snap)), c.lasting || forked || snap.GetKeepSeconds() > briefly
 		case other.GetKeepSeconds() < snap.GetKeepSeconds():
-			c.pins[on], c.arriving = append(c.pins[on], c.pin(other, snap.GetKeepSeconds())), c.arriving || kept.behind(snap)
+			c.pins[on], c.arriving = append(c.pins[on], c.pin(other, own.GetSnapshots()[i:])), c.arriving || kept.behind(snap)
 		}
 	}
 	for o := range c.laggards(s, part) {
@@ -107,15 +103,6 @@ func (c *comparison) add(s *shareFacts, part *tarnv1.Replica) {
 			c.stranded = o
 		}
 	}
-}
-
-// pin returns the pin that keeps a snapshot up to an age, at least.
-func (c *comparison) pin(snap *tarnv1.ListedSnapshot, seconds uint32) *tarnv1.Pin {
-	pin := &tarnv1.Pin{Guid: snap.GetGuid()}
-	if seconds != math.MaxUint32 {
-		pin.Until = &timestamppb.Timestamp{Seconds: max(c.now.Unix(), snap.GetTakenAt()) + int64(seconds)}
-	}
-	return pin
 }
 
 // refuted reports whether old is known to have data that it would not be enough to wait for.
@@ -154,31 +141,6 @@ func (l *layout) awaitList(rep *tarnv1.Replica) step {
 	s := l.waits("for %s to list the snapshots of replica %s; see `tarn replica show %[2]s`", l.hostName(rep), rep.GetId())
 	s.stuck = l.flawsOf(l.share, rep)&flawFailed != 0
 	return s
-}
-
-func (c *comparison) awaitPins() step {
-	if len(c.pins) == 0 {
-		return step{}
-	}
-	return c.waits("for the other replicas to keep the snapshots of %s as long as it would have", c.old.GetId())
-}
-
-// pinCommands returns the commands for the pins that the log does not have yet.
-func (c *comparison) pinCommands() (commands []*raftv1.Command) {
-	for _, id := range slices.Sorted(maps.Keys(c.pins)) {
-		rep, _ := c.view.Replica(id)
-		until := map[uint64]int64{}
-		for _, pin := range rep.GetPins() {
-			until[pin.GetGuid()] = max(until[pin.GetGuid()], cmp.Or(pin.GetUntil().GetSeconds(), math.MaxInt64))
-		}
-		pins := slices.DeleteFunc(c.pins[id], func(pin *tarnv1.Pin) bool {
-			return until[pin.GetGuid()] >= cmp.Or(pin.GetUntil().GetSeconds(), math.MaxInt64)-60 // it was made within the last minute
-		})
-		if len(pins) > 0 && !c.arriving {
-			commands = append(commands, &raftv1.Command{Verb: &raftv1.Command_PinSnapshots{PinSnapshots: &raftv1.PinSnapshots{ReplicaId: id, Pins: pins}}})
-		}
-	}
-	return commands
 }
 
 // isDeleted reports whether a user has deleted the snapshot.

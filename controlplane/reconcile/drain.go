@@ -74,7 +74,7 @@ func (l *layout) lastStep(rep *tarnv1.Replica) step {
 	case raftfsm.Mirrored(l.share.Share) || rep == l.owner && l.lost(rep):
 		return step{}
 	case rep == l.owner:
-		return l.awaitLaggards(nil)
+		return l.awaitLaggards(l.readyOnTarget(rep))
 	}
 	s := l.prove(rep)
 	if s.action == actOrphan {
@@ -143,7 +143,7 @@ func (l *layout) moveOff(rep *tarnv1.Replica) step {
 		s = l.waits("for replica %s, which takes the place of %s, to be in_sync", heir.GetId(), rep.GetId())
 		s.stuck = heir.GetStatus() == tarnv1.Status_STATUS_ERROR
 	case rep == l.owner:
-		heir = cmp.Or(l.find(func(o *tarnv1.Replica) bool { return l.onTarget(rep, o) && o != rep && l.good(o) }), heir)
+		heir = cmp.Or(l.readyOnTarget(rep), heir)
 		s = l.handOver(heir)
 	case l.lost(rep) && !draining(l.hostForDrain(rep.GetHostId())):
 		s = l.waits("for %s, which has replica %s and is not heard of", l.hostName(rep), rep.GetId())

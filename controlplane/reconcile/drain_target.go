@@ -23,6 +23,11 @@ func (l *layout) onTarget(rep, other *tarnv1.Replica) bool {
 	return t != nil && other.GetHostId() == t.GetHostId() && (t.GetPool() == "" || t.GetPool() == other.GetPool())
 }
 
+// readyOnTarget returns a replica in sync on the target of the drain of rep's host, or nil.
+func (l *layout) readyOnTarget(rep *tarnv1.Replica) *tarnv1.Replica {
+	return l.find(func(o *tarnv1.Replica) bool { return l.onTarget(rep, o) && o != rep && l.good(o) })
+}
+
 // goesToTarget reports whether the heir of rep has to be on the target of its drain.
 func (l *layout) goesToTarget(rep *tarnv1.Replica) bool {
 	t := l.target(rep)

@@ -48,8 +48,8 @@ func (r *round) judgeMove(s *shareFacts, target *tarnv1.Replica) (why string, wa
 // bootFlaws returns the flaws that a replica may have only because its host is booting. An evacuated host is expected back.
 func (r *round) bootFlaws(rep *tarnv1.Replica) flaws {
 	host, seen := r.hostForDrain(rep.GetHostId()), r.obs.Hosts[rep.GetHostId()]
-	booting := r.arriving(rep) || host.GetEvacuated() && r.away(host) ||
-		rep.GetDisplacedInEpoch() > 0 && seen != nil && !r.away(host) && r.obs.Now.Sub(seen.BackAt) < bootTime
+	back := seen != nil && !r.away(host) && r.obs.Now.Sub(seen.BackAt) < bootTime && rep.GetCreatedAt().AsTime().Before(seen.BackAt)
+	booting := r.arriving(rep) || host.GetEvacuated() && r.away(host) || back && r.within(host.GetUpdatedAt(), bootTime)
 	return (absent | noKey | cannotServe | flawUnreachable).when(booting)
 }
 

@@ -28,7 +28,7 @@ const (
 	flawUnavailable
 	flawNoDeadman
 	flawNoExport
-	flawStorageHangs
+	flawStorageHangs // its own or that of its source, so it must keep no failover from happening
 	flawDamaged
 	flawSuspect
 	flawProperties
@@ -53,7 +53,7 @@ const (
 	noCopy = flawActive | flawGoing | flawOffsite
 	noKey  = flawKeyUnknown | flawNoKey
 	// cannotServe: the host would not serve the share, although it has the data.
-	cannotServe = flawNoDeadman | flawNoExport | flawStorageHangs
+	cannotServe = flawNoDeadman | flawNoExport
 	unsound     = flawDamaged | flawSuspect
 	maintenance = flawEvacuated | flawDraining
 )

@@ -24,7 +24,7 @@ type purpose struct {
 // The table of purposes. docs/reference/promotion.md has it in words.
 var (
 	forPlanned = purpose{
-		forbids: noCopy | flawPoolLost | noKey | cannotServe | unsound | flawProperties | flawAhead | flawUnreachable | flawLacksMember,
+		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | flawProperties | flawAhead | flawUnreachable | flawLacksMember,
 		waits:   absent | flawNoData | flawNotReady,
 	}
 	// forMove is an evacuation, a failback or a drain.
@@ -39,12 +39,12 @@ var (
 	// forHostFailover is a person's failover of a host or a zone.
 	forHostFailover = purpose{
 		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot,
-		avoids:  cannotServe | unsound | flawFailed | flawProperties | flawUnreachable | maintenance,
+		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnreachable | maintenance,
 	}
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
 			flawUnreachable | flawLacksSnapshot,
-		avoids: flawHostLate | unsound | flawProperties | maintenance,
+		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.
 	forAddress = purpose{forbids: flawNoData, waits: flawNotReady, avoids: flawActive | flawNoDeadman | flawUnreachable | flawBehind | maintenance}
@@ -63,7 +63,7 @@ func (p purpose) compare(a, b flaws) int {
 
 // penalty returns the time by which a copy has to be newer than a flawless one to be preferred in a failover.
 func (p purpose) penalty(s *shareFacts, f flaws) (d time.Duration) {
-	const slight = flawHostLate | flawUnreachable | maintenance
+	const slight = flawHostLate | flawStorageHangs | flawUnreachable | maintenance
 	if f&p.avoids&^slight != 0 {
 		d = time.Hour
 	}

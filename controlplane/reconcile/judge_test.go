@@ -46,7 +46,7 @@ var spoilers = map[string]struct {
 	"damaged":   {spoil: failsWith(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED)},
 	"down":      {func(w *world) { w.hosts["b"].cut = true }, "its host is down"},
 	"lost pool": {func(w *world) { w.hosts["b"].health = "SUSPENDED" }, "suspended"},
-	"hanging":   {failsWith(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE), "does not respond"},
+	"hanging":   {spoil: failsWith(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE)},
 	"no server": {func(w *world) {
 		w.setCapability("b", "nfs_server", "false")
 		w.must(&raftv1.Command{Verb: &raftv1.Command_AllowAccess{AllowAccess: &raftv1.AllowAccess{AccessRule: &tarnv1.AccessRule{

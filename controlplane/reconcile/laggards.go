@@ -33,7 +33,7 @@ func (s *shareFacts) baseOf(rep *tarnv1.Replica) uint64 {
 }
 
 // awaitLaggards returns a wait if heir, as the active replica, could not give a laggard all that the present one can.
-// In the plan of a drain heir is nil, and is taken to get all snapshots.
+// In the plan of a drain heir may be nil, and is then taken to get all snapshots.
 func (l *layout) awaitLaggards(heir *tarnv1.Replica) step {
 	for s, owner := range l.parts(l.owner) {
 		next := l.view.Beside(s.Share, heir)

@@ -69,10 +69,12 @@ var stories = map[string]string{
 	"a snapshot by hand moves on":         "by-hand hand:owner 5s write:owner 5s drain:owner 60s write:owner 5s write:owner 90s",
 }
 
+func firstChoice(_ string, from ...string) string { return from[0] }
+
 func TestStoriesOfTheFleet(t *testing.T) {
 	for name, story := range stories {
 		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, "a b c d", func(_ string, from ...string) string { return from[0] })
+			f := newFleet(t, "a b c d", firstChoice)
 			f.play(story)
 			f.ledger.checkDebts()
 		})

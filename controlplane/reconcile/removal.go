@@ -114,8 +114,8 @@ func (l *layout) checkRemoval(rep *tarnv1.Replica) (commands []*raftv1.Command, 
 		verb.Cancel, changed = true, true
 	case c.refuted() || l.givenUp(rep.GetHostId()) || !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())):
 		return []*raftv1.Command{removal(rep, true)}, wait
-	case c.objection().why == nil:
-		commands = c.pinCommands()
+	case c.objection().why == nil && !c.arriving:
+		commands = l.pinCommands(c.pins)
 	}
 	if changed {
 		commands = append(commands, &raftv1.Command{Verb: &raftv1.Command_CheckRemoval{CheckRemoval: verb}})

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -119,7 +120,7 @@ func TestMoveKeepsTheCopyWithTheKey(t *testing.T) {
 
 // TestOrdinaryDrainsOfTheFleetEnd, with writes, snapshots by hand, and an off-site copy that is away.
 func TestOrdinaryDrainsOfTheFleetEnd(t *testing.T) {
-	f := newFleet(t, "a b c d", func(_ string, from ...string) string { return from[0] })
+	f := newFleet(t, "a b c d", firstChoice)
 	f.play("alone hand:owner user:owner 5s write:owner 5s box:owner write:owner 5s write:owner 20s drain:owner" + strings.Repeat(" write:owner 1s", 90) + " box:owner 60s")
 	if a := f.hosts["a"]; len(a.data)+len(a.orphans)+len(f.ledger.aside) > 0 || len(f.ledger.owed) == 0 {
 		t.Errorf("%d datasets, %d orphans and %d divergent states are left: %q", len(a.data), len(a.orphans), len(f.ledger.aside), f.drainObstacles("a"))
@@ -160,5 +161,42 @@ func TestOutvotedFilesHoldADrain(t *testing.T) {
 	first.outvoted = 0
 	if w.run(time.Minute); len(w.bricks) != 1 || w.bricks["first"] != nil || len(w.aside) > 0 {
 		t.Errorf("the bricks are %v, and %d are put aside", w.bricks, len(w.aside))
+	}
+}
+
+// TestNoStateStandsInForForkedWrites: c has a write that the failover has lost, and cannot reach b to learn that.
+func TestNoStateStandsInForForkedWrites(t *testing.T) {
+	f := newFleet(t, "a b c d", firstChoice)
+	f.addReplica("by-hand", "c")
+	f.run(20 * time.Second)
+	for _, r := range f.fsm.View().ReplicasOfShare("by-hand") {
+		f.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: r.GetId(), Keep: "10d:10m"}}})
+	}
+	f.hosts["b"].alone = true
+	f.play("by-hand write:owner 3s die:owner 20s")
+	f.hosts["b"].alone, f.hosts["c"].alone, f.audit = false, true, nil
+	f.promote("by-hand", "b", "op", tarnv1.PromotionMode_PROMOTION_MODE_FORCED, 0)
+	f.run(time.Minute)
+	f.must(removal(f.replicaOn("by-hand", "a"), true))
+	if f.play("by-hand write:owner 11m drain:copy 2m"); f.placement("by-hand") != "B c d" {
+		t.Errorf("the share is on %q", f.placement("by-hand"))
+	}
+}
+
+// TestInheritanceOutlastsTheOldHost, also if another copy than the heir takes over.
+func TestInheritanceOutlastsTheOldHost(t *testing.T) {
+	for _, target := range []string{"b", "c"} {
+		f := newFleet(t, "a b c d", firstChoice)
+		f.play("by-hand hand:owner" + strings.Repeat(" write:owner 5s", 7))
+		for f.must(replacement("a", &tarnv1.DrainTarget{HostId: target})); f.ownerOf("by-hand") == "a"; {
+			f.run(tick)
+		}
+		f.disturb("die", "a")
+		f.run(time.Minute)
+		f.must(replacement("a", &tarnv1.DrainTarget{HostId: target, Force: true}))
+		f.run(time.Minute)
+		if !slices.ContainsFunc(f.ledger.datasets("by-hand", true), func(r *simReplica) bool { return f.taken[r.history[0]].name == "hand" }) {
+			t.Errorf("to %s: no living replica of %q has the snapshot", target, f.placement("by-hand"))
+		}
 	}
 }

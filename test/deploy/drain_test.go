@@ -42,15 +42,15 @@ func drainedTree(s *site) {
 		s1.sh(fmt.Sprintf("echo away%d >/tank/users/ann/mail/file", i))
 		s1.until(fmt.Sprintf("test $(tarn share retention users/ann/mail --dry-run --max-wait 6s | grep -c 'tarn\\.20') -ge %d", i+2))
 	}
-	snapshots := "zfs list -H -t snapshot -o name | grep ^tank/users"
-	awaited := strings.Fields(s1.sh(snapshots + "/ann/mail@tarn"))
+	snapshots := "zfs list -H -t snapshot -o name"
+	awaited := strings.Fields(s1.sh(snapshots + " | sed -n 's/.*mail@tarn/@tarn/p'"))
 	s1.sh("tarn host drain s1 --dry-run --wait; tarn host drain s1 --wait --timeout 100s; ! zfs list tank/users")
 	s2.sh("grep away2 /tank/users/ann/mail/file; echo new >/tank/users/ann/mail/file; tarn share retention users/ann --dry-run | grep 'by-hand.*inherited'")
 	box.sh("systemctl start tarn-agent")
-	box.until(snapshots + "/ann/mail@tarn-final")
+	box.until("test $(" + snapshots + " | grep -c @tarn-final) = 3")
 	s.says(box.sh(snapshots), awaited...)
 	s.says(s2.sh(snapshots), "users@by-hand", "ann@by-hand", "mail@by-hand")
-	box.sh("! zfs list -H -t snapshot -o name | grep divergent")
+	box.sh("! " + snapshots + " | grep divergent")
 	s2.until("tarn check")
 }
 
@@ -67,7 +67,8 @@ func newBackupServer(s *site) {
 	}
 	old, next := s.joins(s1, "old", 2, "tarn setup --invite"), s.joins(s1, "next", 3, "tarn setup --invite")
 	s1.sh("zfs mount tank/data; tarn replicate tank/data --to old --backup --keep-copy 5y:1d; tarn share set data --rpo 10s")
-	s1.until("for i in 2 3 4; do zfs destroy tank/data@yearly-$i; done; ! zfs list -t snapshot | grep 'data@yearly-[234]'")
+	// zfs-fuse has no bookmarks, so the holds of past transfers would delay the pruning.
+	s1.sh("for i in 2 3 4; do zfs release tarn.step.$(tarn -q replica show data/old) tank/data@yearly-$i || true; zfs destroy tank/data@yearly-$i; done")
 	refusal := "@yearly-4, @yearly-3, @yearly-2. `tarn runbook history on one replica`"
 	s1.refuses("tarn host replace old --to next --dry-run", refusal)
 	s1.sh("tarn host drain old")

@@ -81,7 +81,8 @@ func (a *app) reportUnknown(err error) error {
 }
 
 // fetchStatus asks the leader for the cluster's status during the first half of the timeout. After
-// that it accepts any node's answer, but only a critical one, such as "no leader".
+// that it accepts any node's answer, but only a critical one, such as "no leader", or the warning of one of two
+// servers about the other.
 func (c *checkCmd) fetchStatus(ctx context.Context, a *app) (*tarnv1.ClusterStatus, error) {
 	api, err := a.client()
 	if err != nil {
@@ -96,7 +97,7 @@ func (c *checkCmd) fetchStatus(ctx context.Context, a *app) (*tarnv1.ClusterStat
 		return s, err
 	}
 	s, failed := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
-	if failed != nil || verdictOf(s) != checkCritical { // a follower's healthy status may be stale
+	if failed != nil || verdictOf(s) != checkCritical && (verdictOf(s) == checkOK || !s.GetNode().GetOther().GetSilent()) { // a follower's healthy status may be stale
 		return nil, fmt.Errorf("no leader answers within %s: %w", c.Timeout, cmp.Or(failed, err))
 	}
 	return s, nil
