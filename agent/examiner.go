@@ -90,7 +90,7 @@ func (e *examiner) listSnapshots(ctx context.Context, q *tarnv1.SnapshotsQuestio
 	for _, id := range q.GetReplicaIds() {
 		if worker := e.workers.worker(id); worker != nil {
 			versions, err := e.trees.poolOf(worker.Dataset()).Versions(ctx, time.Since(asked), worker.Dataset())
-			if list := worker.Snapshots(versions.Of[worker.Dataset()]); err == nil && list != nil {
+			if list := worker.Snapshots(ctx, versions.Of[worker.Dataset()]); err == nil && list != nil {
 				out.Lists[id] = list
 			}
 		}

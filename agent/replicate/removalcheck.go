@@ -1,8 +1,10 @@
 package replicate
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/agent/inventory"
@@ -68,7 +70,7 @@ func (w *Worker) listable() *zfs.History {
 
 // Snapshots returns the replica's list as of its last report, without the snapshots that a newer listing lacks. It is nil
 // if they are not known. Any goroutine may call it.
-func (w *Worker) Snapshots(newer zfs.History) *tarnv1.SnapshotList {
+func (w *Worker) Snapshots(ctx context.Context, newer zfs.History) *tarnv1.SnapshotList {
 	w.mu.Lock()
 	a, versions := w.assigned, w.view.listable
 	w.mu.Unlock()
@@ -79,14 +81,39 @@ func (w *Worker) Snapshots(newer zfs.History) *tarnv1.SnapshotList {
 	for _, v := range newer {
 		present[v.Name] = true
 	}
-	return w.pruner.List(a, slices.DeleteFunc(slices.Clone(*versions), func(v zfs.Version) bool { return !present[v.Name] }))
+	list := w.pruner.List(a, slices.DeleteFunc(slices.Clone(*versions), func(v zfs.Version) bool { return !present[v.Name] }))
+	list.ForeignChild = w.foreignChild(ctx, a, lookAgain)
+	return list
+}
+
+// foreignChild returns SnapshotList.foreign_child. If the listing fails it finds none: ZFS destroys no parent anyway.
+func (w *Worker) foreignChild(ctx context.Context, a *tarnv1.Assignment, maxAge time.Duration) string {
+	seen, err := w.cfg.Inventory.Datasets(ctx, maxAge, strings.TrimSuffix(w.Dataset(), "/"+a.GetMemberName()))
+	if err != nil || seen.Replica(w.cfg.ReplicaID, w.Dataset()) == nil {
+		return ""
+	}
+	for _, d := range seen.Below(w.Dataset()) {
+		if d.Local(naming.MarkReplica) == "" && d.Local(naming.MarkContainer) == "" {
+			return d.Name
+		}
+	}
+	return ""
+}
+
+// lookForChildren updates the foreign child of a copy that may be removed.
+func (w *Worker) lookForChildren(ctx context.Context) {
+	if w.s.foreignChild = ""; w.s.a.GetListStates() && w.s.following() && w.s.a.GetOpId() == "" {
+		w.s.foreignChild = w.foreignChild(ctx, w.s.a, maintainEvery/2)
+	}
 }
 
 // snapshotList returns the list for the report, or nil.
 func (w *Worker) snapshotList() *tarnv1.SnapshotList {
-	list := w.Snapshots(w.s.f.versions)
-	if list != nil {
-		list.Round, list.Challenge, list.OtherData = w.s.a.GetListRound(), w.s.challenge.number, w.s.challenge.otherData
+	s, versions := &w.s, w.listable()
+	if versions == nil {
+		return nil
 	}
+	list := w.pruner.List(s.a, *versions)
+	list.Round, list.Challenge, list.OtherData, list.ForeignChild = s.a.GetListRound(), s.challenge.number, s.challenge.otherData, s.foreignChild
 	return list
 }

@@ -126,8 +126,10 @@ type episode struct {
 	// moment is the value for naming.MarkMoment, or "".
 	moment string
 	// untied means that tarn's holds have been removed from the dataset that is being given back.
-	untied    bool
-	challenge challenge
+	untied bool
+	// These are for the SnapshotList.
+	challenge    challenge
+	foreignChild string
 }
 
 // startsEpisode reports whether the assignment a, following old, begins a new episode.

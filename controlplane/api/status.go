@@ -27,11 +27,14 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	leader, addr, term := c.Cluster.Leader()
 	out := &tarnv1.ClusterStatus{ClusterId: c.ClusterID, LeaderId: leader, LeaderAddress: addr, Term: term, AppliedIndex: v.Index(), AnsweredBy: c.NodeID, Version: c.Version}
 	in := problem.Input{View: v, Who: who, Leads: c.checkLeading() == nil, Soft: c.Soft, Leases: c.Leases, Policy: c.Policy, Serving: c.serving(v, who)}
-	if in.Unsure = c.Quorum.Unsure(); who.Grant != gate.Operator {
+	if who.Grant != gate.Operator {
 		return in, out
 	}
 	servers, _ := (&operators{core: c}).raftServers() // both are nil while the node is stopping
 	out.Node, _ = c.Quorum.Node()
+	if h := problem.RestingPeer(v, out.GetNode()); h != nil {
+		out.Node.WaitsFor = h.GetName() + " is away for maintenance, and changes wait for it. Start it, or see `tarn runbook maintenance`"
+	}
 	out.RaftServers, out.ThirdVote = servers.GetServers(), c.Quorum.ThirdVote(v)
 	in.Rules, in.Behind, in.OtherRules = c.Policies.Policy(), c.Behind(), c.OtherRules()
 	in.Refused, in.Receivers, in.HeldOrders = c.refusals(v), receiversWithProgress(v), c.heldOrders

@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -157,5 +158,8 @@ func TestMaintenanceIsOneWarning(t *testing.T) {
 	}
 	if all := s.problems(); len(all) != 1 || all[0].GetSeverity() != tarnv1.Severity_SEVERITY_WARNING || !strings.Contains(all[0].GetText(), "three (evacuated), two (evacuated)") {
 		t.Errorf("the problems are %v", all)
+	}
+	if status, _ := s.Operator().Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{}); display.Severity(status) != tarnv1.Severity_SEVERITY_WARNING {
+		t.Errorf("the cluster is %v", display.Severity(status))
 	}
 }

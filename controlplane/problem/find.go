@@ -20,9 +20,7 @@ type Input struct {
 	View *raftfsm.View
 	Who  gate.Caller
 	// Leads is false on followers, which receive no reports.
-	Leads bool
-	// Unsure means that this is one of two servers, and does not know whether the other has taken over.
-	Unsure bool
+	Leads  bool
 	Soft   *observe.State
 	Leases *observe.Leases
 	Policy reconcile.Policy

@@ -15,27 +15,27 @@ import (
 const longestMaintenance = 24 * time.Hour
 
 // inMaintenance reports whether a host is evacuated, or is disabled and serves no share.
-func (t *tally) inMaintenance(h *tarnv1.Host) bool {
-	if h.GetOffsite() || t.now.Sub(h.GetUpdatedAt().AsTime()) > longestMaintenance {
+func inMaintenance(v *raftfsm.View, h *tarnv1.Host) bool {
+	if h.GetOffsite() || time.Since(h.GetUpdatedAt().AsTime()) > longestMaintenance {
 		return false
 	}
-	return h.GetEvacuated() || h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DISABLED && !t.serves(h)
+	return h.GetEvacuated() || h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DISABLED && !serves(v, h)
 }
 
 // serves reports whether a host has the active replica of a share that is neither a backup nor writable.
-func (t *tally) serves(h *tarnv1.Host) bool {
-	for r := range t.View.ReplicasOnHost(h.GetId()) {
-		if s, _ := t.View.Share(r.GetShareId()); s.GetFencing().GetOwnerReplicaId() == r.GetId() && !raftfsm.IsBackup(s) && !raftfsm.Mirrored(s) {
+func serves(v *raftfsm.View, h *tarnv1.Host) bool {
+	for r := range v.ReplicasOnHost(h.GetId()) {
+		if s, _ := v.Share(r.GetShareId()); s.GetFencing().GetOwnerReplicaId() == r.GetId() && !raftfsm.IsBackup(s) && !raftfsm.Mirrored(s) {
 			return true
 		}
 	}
 	return false
 }
 
-// restingPeer returns the other of two servers if it is away for maintenance, and this one serves all shares.
-func (t *tally) restingPeer() *tarnv1.Host {
-	other := t.out.GetNode().GetOther()
-	if h, ok := t.View.HostByName(other.GetName()); ok && other.GetSilent() && other.GetSaidOffAt() == nil && !t.Unsure && t.inMaintenance(h) && !t.serves(h) {
+// RestingPeer returns the other of two servers if it is away for maintenance, and this one serves all shares.
+func RestingPeer(v *raftfsm.View, node *tarnv1.ControlNode) *tarnv1.Host {
+	other := node.GetOther()
+	if h, ok := v.HostByName(other.GetName()); ok && other.GetSilent() && other.GetSaidOffAt() == nil && inMaintenance(v, h) && !serves(v, h) {
 		return h
 	}
 	return nil
@@ -44,10 +44,10 @@ func (t *tally) restingPeer() *tarnv1.Host {
 // checkMaintenance adds one warning for all hosts that are away for maintenance.
 func (t *tally) checkMaintenance() {
 	var names []string
-	peer := t.restingPeer()
+	peer := RestingPeer(t.View, t.out.GetNode())
 	t.resting = map[string]*tarnv1.Host{}
 	for h := range t.View.Hosts() {
-		if h == peer || t.isDown(h) && t.inMaintenance(h) {
+		if h == peer || t.isDown(h) && inMaintenance(t.View, h) {
 			why := "evacuated"
 			if !h.GetEvacuated() {
 				why = strings.TrimSuffix("disabled: "+h.GetDisabledReason(), ": ")

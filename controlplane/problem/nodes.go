@@ -39,7 +39,7 @@ func (t *tally) checkLeader() {
 		f.command = "tarn takeover --" + other.GetName() + "-is-off"
 	}
 	switch waits := t.out.GetNode().GetWaitsFor(); {
-	case t.restingPeer() != nil:
+	case RestingPeer(t.View, t.out.GetNode()) != nil:
 	case waits != "":
 		t.addProblem(f, "%s", waits)
 	case t.out.GetLeaderId() == "":

@@ -124,8 +124,8 @@ func (c *comparison) objection() step {
 	case len(c.sole) > 0 && !c.lasting:
 		return c.waits("until %s that only replica %s has will have expired, within an hour", display.Plural(len(c.sole), "recent state"), id)
 	case len(c.sole) > 0:
-		s := c.blocked("waits: replica %s has %d more states of the share's history than the replicas that stay: %s. "+
-			"`tarn runbook history on one replica` says how to keep them; `tarn replica delete %[1]s` gives them up", id, len(c.sole), display.Some(c.sole))
+		s := c.blocked("waits: replica %s has %s of the share's history than the replicas that stay: %s. "+
+			"`tarn runbook history on one replica` says how to keep them; `tarn replica delete %[1]s` gives them up", id, display.Plural(len(c.sole), "more state"), display.Some(c.sole))
 		s.stuck = c.settled(c.old) || c.share.report(id).GetError() != nil || raftfsm.Mirrored(c.share.Share) // else it may yet put them aside
 		return s
 	case c.stranded != nil:

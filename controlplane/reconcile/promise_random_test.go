@@ -62,7 +62,7 @@ const boxHost = "box"
 // stories are sequences of events that chance alone would rarely bring. Each has a share, and then events for the host
 // of its owner, its first copy or its newest replica, and pauses.
 var stories = map[string]string{
-	"the new copy of a move is the last":  "by-hand move:copy die:copy 20s write:owner 20s drain:newest 5s die:owner 60s",
+	"the new copy of a move is the last":  "by-hand die:copy 20s move:copy 5s write:owner 20s drain:newest 5s die:owner 60s",
 	"a new leader has no report":          "kept history:copy 5s drain:copy 20s die:copy leader:copy 60s return:copy 20s",
 	"the copy has another tool's history": "kept monthly:copy 5s drain:copy 60s",
 	"the off-site copy is away":           "alone write:owner 5s box:owner write:owner 5s write:owner 5s write:owner 5s drain:owner 60s",

@@ -295,7 +295,7 @@ func TestSpareStays(t *testing.T) {
 	w.hosts["a"].data["s-a"].sole = []uint64{9002, 9003}
 	w.promote("s", "a", "back", tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, 0)
 	w.after(5*time.Minute, "A b c+")
-	if why := PlacementWait(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.replicaOn("s", "c")); !strings.Contains(why, "1 more states") {
+	if why := PlacementWait(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.replicaOn("s", "c")); !strings.Contains(why, "1 more state of") {
 		t.Errorf("it stays because %q", why)
 	}
 	spare.sole = nil

@@ -80,7 +80,18 @@ func (l *layout) prove(rep *tarnv1.Replica) step {
 	case !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())) && f&absent == 0:
 		return step{action: actOrphan}
 	}
-	return cmp.Or(l.compare(rep).objection(), step{action: actDelete})
+	return cmp.Or(l.compare(rep).objection(), l.awaitChildren(rep), step{action: actDelete})
+}
+
+// awaitChildren returns a wait if rep has a dataset below it that has no copy.
+func (l *layout) awaitChildren(rep *tarnv1.Replica) step {
+	for s, part := range l.parts(rep) {
+		if child := l.listOf(s, part).GetForeignChild(); child != "" {
+			return l.blocked("keeps replica %s, since the dataset %s below it has no copy: move that away with `zfs rename`, "+
+				"or keep both as plain datasets with `tarn replica unmanage %[1]s`", rep.GetId(), child)
+		}
+	}
+	return step{}
 }
 
 // checkRemovals advances the removal checks of a share's replicas. Those of members go with their group's.

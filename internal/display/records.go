@@ -200,9 +200,12 @@ func ServedWord(s *tarnv1.Serving) string {
 // Severity rates a cluster status; it is unspecified if all is well. It also checks the counters,
 // because nodes of older versions report no severities.
 func Severity(s *tarnv1.ClusterStatus) tarnv1.Severity {
+	planned := slices.ContainsFunc(s.GetProblemCounts(), func(c *tarnv1.ProblemCount) bool {
+		return c.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_MAINTENANCE && c.GetCount() > 0
+	})
 	switch {
-	case Problems(s, tarnv1.Severity_SEVERITY_CRITICAL) > 0, s.GetLeaderId() == "",
-		s.GetSharesNotServed()+s.GetSharesError()+s.GetReplicasError()+s.GetHostsDown() > 0:
+	case Problems(s, tarnv1.Severity_SEVERITY_CRITICAL) > 0, !planned && (s.GetLeaderId() == "" || s.GetHostsDown() > 0),
+		s.GetSharesNotServed()+s.GetSharesError()+s.GetReplicasError() > 0:
 		return tarnv1.Severity_SEVERITY_CRITICAL
 	case len(s.GetProblems()) > 0:
 		return tarnv1.Severity_SEVERITY_WARNING

@@ -24,6 +24,7 @@ func maintenance(s *site, s1, s2 *server) {
 	if said := s2.until("tarn check | grep -A9 'TARN WARNING.*maintenance'"); strings.Contains(said, "takeover") || !strings.Contains(said, "warning=1;") {
 		s.t.Errorf("during the maintenance: %s", said)
 	}
+	s2.refuses("tarn status", "is away for maintenance")
 	s2.takesWrites(home)
 	s1.on()
 	s1.sh("tarn host failback s1 --yes")
@@ -34,9 +35,9 @@ func maintenance(s *site, s1, s2 *server) {
 // drainedTree drains the only server of a tree while its off-site host is away.
 func drainedTree(s *site) {
 	s1 := s.add("s1", 1, true)
-	s1.sh(`for d in "" /ann /ann/mail; do zfs create tank/users$d; echo old >/tank/users$d/file; done; zfs snapshot -r tank/users@by-hand; tarn setup --pool tank`)
+	s1.sh(`for d in "" /ann /ann/mail /cache; do zfs create tank/users$d; echo old >/tank/users$d/file; done; zfs snapshot -r tank/users@by-hand; tarn setup --pool tank`)
 	s2, box := s.joins(s1, "s2", 2, "tarn setup --invite"), s.joins(s1, "box", 9, "tarn setup --invite --offsite")
-	s1.sh("tarn replicate -r tank/users --to box --keep 1h:1h --keep-copy 30d:all; tarn share set users --rpo 10s; tarn replica set users/box --rpo 1m")
+	s1.sh("tarn replicate -r tank/users --to box --exclude tank/users/cache --keep 1h:1h --keep-copy 30d:all; tarn share set users --rpo 10s; tarn replica set users/box --rpo 1m")
 	box.sh("systemctl stop tarn-agent")
 	for i := range 3 {
 		s1.sh(fmt.Sprintf("echo away%d >/tank/users/ann/mail/file", i))
@@ -44,7 +45,10 @@ func drainedTree(s *site) {
 	}
 	snapshots := "zfs list -H -t snapshot -o name"
 	awaited := strings.Fields(s1.sh(snapshots + " | sed -n 's/.*mail@tarn/@tarn/p'"))
-	s1.sh("tarn host drain s1 --dry-run --wait; tarn host drain s1 --wait --timeout 100s; ! zfs list tank/users")
+	s1.refuses("tarn host drain s1 --dry-run --wait", "tank/users/cache below it has no copy")
+	s1.sh("tarn host drain s1")
+	s1.until("tarn host show s1 | grep 'tank/users/cache below it has no copy'")
+	s1.sh("zfs list -t snapshot | grep users@by-hand; zfs rename tank/users/cache tank/cache; tarn host drain s1 --wait --timeout 110s; ! zfs list tank/users")
 	s2.sh("grep away2 /tank/users/ann/mail/file; echo new >/tank/users/ann/mail/file; tarn share retention users/ann --dry-run | grep 'by-hand.*inherited'")
 	box.sh("systemctl start tarn-agent")
 	box.until("test $(" + snapshots + " | grep -c @tarn-final) = 3")
@@ -87,7 +91,7 @@ func newBackupServer(s *site) {
 	}
 	old.sh("! zfs list " + dataset)
 	s1.sh("echo new >/tank/data/file; tarn replica resync data/next --wait")
-	s.says(s1.sh("tarn share history data --all; tarn replica show data/next"), "yearly-4", "yearly-3", "yearly-2", "5y:1d")
+	s.says(s1.sh("tarn share history data; tarn replica show data/next"), "yearly-4", "yearly-3", "yearly-2", "5y:1d")
 	s1.until("tarn check")
 }
 

@@ -132,10 +132,10 @@ func (c *hostReplace) awaitReplaced(ctx context.Context, a *app, r workflow.Repl
 		case unforced && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN:
 			_, err = a.api.Hosts.ReplaceHost(ctx, req)
 		case h.GetReplicaCount() < left:
-			left, moved = h.GetReplicaCount(), time.Now()
+			left, moved, moving = h.GetReplicaCount(), time.Now(), time.Now()
 		case time.Since(moved) > c.Timeout:
 			err = timedOut("host "+name, c.Timeout, drainProgress(h, total).text)
-		case len(obstacles) < int(h.GetReplicaCount()):
+		case len(obstacles) < max(len(h.GetDrainBlockers()), 1): // a tree has many replicas, and one obstacle
 			moving = time.Now()
 		case time.Since(moving) > patience:
 			a.Pending = command.Pending{}

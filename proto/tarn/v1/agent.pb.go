@@ -4004,7 +4004,9 @@ type SnapshotList struct {
 	// dataset gets a snapshot. It obeys only a check with the present number.
 	Challenge uint64 `protobuf:"fixed64,5,opt,name=challenge,proto3" json:"challenge,omitempty"`
 	// The dataset may have data of its own outside these snapshots.
-	OtherData     bool `protobuf:"varint,6,opt,name=other_data,json=otherData,proto3" json:"other_data,omitempty"`
+	OtherData bool `protobuf:"varint,6,opt,name=other_data,json=otherData,proto3" json:"other_data,omitempty"`
+	// A dataset below this one that is no replica, such as an excluded one.
+	ForeignChild  string `protobuf:"bytes,7,opt,name=foreign_child,json=foreignChild,proto3" json:"foreign_child,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4079,6 +4081,13 @@ func (x *SnapshotList) GetOtherData() bool {
 		return x.OtherData
 	}
 	return false
+}
+
+func (x *SnapshotList) GetForeignChild() string {
+	if x != nil {
+		return x.ForeignChild
+	}
+	return ""
 }
 
 type ListedSnapshot struct {
@@ -6013,7 +6022,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\fdataset_guid\x18\xc2\x03 \x01(\x06R\vdatasetGuid\x12\x19\n" +
 	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\x12$\n" +
 	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\x12;\n" +
-	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\"\xc4\x02\n" +
+	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\"\xe9\x02\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
@@ -6021,7 +6030,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x05round\x18\x04 \x01(\x06R\x05round\x12\x1c\n" +
 	"\tchallenge\x18\x05 \x01(\x06R\tchallenge\x12\x1d\n" +
 	"\n" +
-	"other_data\x18\x06 \x01(\bR\totherData\x1aN\n" +
+	"other_data\x18\x06 \x01(\bR\totherData\x12#\n" +
+	"\rforeign_child\x18\a \x01(\tR\fforeignChild\x1aN\n" +
 	"\fAwaitedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
 	"\x05value\x18\x02 \x01(\v2\x12.tarn.v1.StateListR\x05value:\x028\x01\"\x99\x01\n" +
