@@ -278,7 +278,8 @@ func (r *relocation) stateOf(move *tarnv1.Move, served func(*tarnv1.Share) *tarn
 		switch s := served(share); {
 		case s.GetState() == tarnv1.ServingState_SERVING_STATE_SERVED || share.GetIsSoftDeleted():
 			m.State = moveDone
-		case s.GetState() == tarnv1.ServingState_SERVING_STATE_NOT_SERVED && s.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_NOT_MOUNTED:
+		case s.GetState() == tarnv1.ServingState_SERVING_STATE_NOT_SERVED && s.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_NOT_MOUNTED &&
+			s.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_NOT_EXPORTED: // without an error, the host is only slow
 			m.State, m.Detail = moveBlocked, "it has moved, and is not served: "+s.GetReason()
 		default:
 			m.State, m.Detail = moveRunning, s.GetReason()
