@@ -22,9 +22,10 @@ import (
 type block struct{ section, kind, text string }
 
 // runbooks returns every block of the runbook pages. All of them are commands, and have a kind.
+// test/deploy runs the kinds "sh host" and "sh send".
 func runbooks(t *testing.T) []block {
 	t.Helper()
-	return parseBlocks(t, strings.Join(docs.Runbooks(), "\n"), "sh", "sh host", "sh restore")
+	return parseBlocks(t, strings.Join(docs.Runbooks(), "\n"), "sh", "sh host", "sh restore", "sh send")
 }
 
 // blocks reads every block of a page, whose kinds are all known.
