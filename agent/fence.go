@@ -24,10 +24,8 @@ import (
 	"tarn/zfs/dirzfs"
 )
 
-// Timeouts of the two steps of fencing a dataset. A failed attempt is retried soon.
+// Timeouts of the steps of a fence. A failed attempt is retried soon.
 const (
-	// severTimeout is short because the file system is fenced afterwards, and both steps must finish
-	// before the leader considers the lease over (lease.wait).
 	severTimeout = 2 * time.Second
 	fenceTimeout = 10 * time.Second
 )
@@ -36,62 +34,130 @@ const (
 // fences datasets when their lease ends, even if the agent is stopped or dead. dir is the agent's data
 // directory, the command's last argument.
 func RunDeadman(dir string, log *slog.Logger) error {
-	clients := endpoint.NewSeverer(dir)
-	return lease.DeadmanMain(dir, func(t lease.Target) error { return fence(dir, clients, t) }, log)
+	return lease.DeadmanMain(dir, newFencer(dir).fence, log)
 }
 
-// fence makes a dataset inaccessible: it cuts off NFS clients and kills bound units, and then fences the
-// file system. It relies only on files on disk and on the kernel, not on the agent. The second step runs even if the
-// first fails.
-func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
+// fencer has the steps of a fence. They rely only on files and on the kernel, not on the agent.
+type fencer struct {
+	dir      string
+	recorded func(dir, replica string) (dataset string, claimed bool, err error)
+	locate   func(ctx context.Context, replica, recorded string) string
+	sever    func(ctx context.Context, replica, dataset string) error
+	// kill ends the bound programs: an unmount does not end writes to open files.
+	kill               func(ctx context.Context, replica string) error
+	dataset, newcomers func(lease.Target) error
+}
+
+func newFencer(dir string) fencer {
+	return fencer{
+		dir: dir, recorded: place.Recorded, locate: currentName, sever: endpoint.NewSeverer(dir).Sever, dataset: fenceDataset, newcomers: fenceNewcomers,
+		kill: func(ctx context.Context, replica string) error { return units.OfHost().Kill(ctx, replica) },
+	}
+}
+
+// fence makes a dataset inaccessible. grace is the time until another host may serve it, or 0 if that is unknown.
+// Clients are cut off first, so that they wait and get no errors. The file system is fenced after half of grace at the
+// latest, whichever step has failed or hangs.
+func (f fencer) fence(t lease.Target, grace time.Duration) error {
 	if t.Engine == targetAddress {
-		ctx, cancel := context.WithTimeout(context.Background(), severTimeout)
-		defer cancel()
-		return gluster.Sever(ctx, dir, t.Dataset)
+		return inTime(func(ctx context.Context) error { return gluster.Sever(ctx, f.dir, t.Dataset) })
 	}
-	if t.Replica != "" {
-		name, claimed, err := place.Recorded(dir, t.Replica)
-		switch {
-		case err == nil && !claimed:
-			return nil // it was not adopted yet, or has been given back
-		case name != "":
-			t.Dataset = name
+	headStart, cancel := context.WithTimeout(context.Background(), min(severTimeout, cmp.Or(grace/2, severTimeout)))
+	defer cancel()
+	name, claimed, unread := f.claim(headStart, t)
+	if !claimed {
+		return nil // it was not adopted yet, or has been given back
+	}
+	t.Dataset = name
+	var cut error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		cut = f.cutOff(cmp.Or(t.Replica, path.Base(name)), name)
+	}()
+	current, doubt := f.current(headStart, t)
+	select {
+	case <-done:
+	case <-headStart.Done():
+	}
+	err := f.fenceStorage(current, doubt)
+	<-done
+	return errors.Join(unread, cut, err)
+}
+
+// claim returns the recorded name of a target's dataset. The dataset counts as claimed if the record cannot be read.
+func (f fencer) claim(ctx context.Context, t lease.Target) (dataset string, claimed bool, err error) {
+	if t.Replica == "" {
+		return t.Dataset, true, nil
+	}
+	found := make(chan string, 1)
+	go func() {
+		defer close(found)
+		if name, claimed, err := f.recorded(f.dir, t.Replica); claimed || err != nil {
+			found <- cmp.Or(name, t.Dataset)
 		}
+	}()
+	select {
+	case dataset, claimed = <-found:
+		return dataset, claimed, nil
+	case <-ctx.Done():
+		return t.Dataset, true, fmt.Errorf("read the record of %s: %w", t.Dataset, ctx.Err())
 	}
-	var killed error
-	var others sync.WaitGroup
-	replica, current := cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset
+}
+
+// current returns the target under its present name. With doubt, it may be mounted under another one.
+func (f fencer) current(ctx context.Context, t lease.Target) (_ lease.Target, doubt bool) {
+	if t.Replica == "" || t.Engine != StorageZFS {
+		return t, false
+	}
+	t.Dataset = f.locate(ctx, t.Replica, t.Dataset)
+	return t, ctx.Err() != nil && len(zfs.MountedAt(t.Dataset)) == 0
+}
+
+// cutOff disconnects the NFS clients of a dataset, and kills its bound programs.
+func (f fencer) cutOff(replica, dataset string) error {
+	return inTime(func(ctx context.Context) error {
+		return together(func() error { return f.sever(ctx, replica, dataset) }, func() error { return f.kill(ctx, replica) })
+	})
+}
+
+func (f fencer) fenceStorage(t lease.Target, doubt bool) error {
+	if t.Dataset == "" {
+		return nil // it was destroyed
+	}
+	steps := []func() error{func() error { return f.dataset(t) }, func() error { return f.newcomers(t) }}
+	if doubt {
+		steps = append(steps, func() error { return f.fenceIfRenamed(t) })
+	}
+	return together(steps...)
+}
+
+// inTime runs a step with severTimeout.
+func inTime(step func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), severTimeout)
 	defer cancel()
-	// An unmount does not end the writes of a program that has files open.
-	others.Go(func() { killed = units.OfHost().Kill(ctx, replica) })
-	doubt := false // the dataset may be mounted under another name
-	if t.Replica != "" && t.Engine == StorageZFS {
-		others.Go(func() {
-			current = currentName(ctx, replica, t.Dataset)
-			doubt = ctx.Err() != nil && len(zfs.MountedAt(t.Dataset)) == 0
-		})
+	return step(ctx)
+}
+
+// together runs steps at once, and returns all their errors.
+func together(steps ...func() error) error {
+	errs := make([]error, len(steps))
+	var all sync.WaitGroup
+	for i, step := range steps {
+		all.Go(func() { errs[i] = step() })
 	}
-	severed := sever(clients, replica, t.Dataset)
-	others.Wait()
-	if t.Dataset = current; current == "" {
-		return errors.Join(severed, killed)
-	}
-	err := errors.Join(severed, killed, fenceDataset(t), fenceNewcomers(t))
-	if doubt {
-		err = errors.Join(err, fenceIfRenamed(t))
-	}
-	return err
+	all.Wait()
+	return errors.Join(errs...)
 }
 
 // fenceIfRenamed gives a slow pool more time to tell the name of a replica's dataset, and fences it under a new one.
-func fenceIfRenamed(t lease.Target) error {
+func (f fencer) fenceIfRenamed(t lease.Target) error {
 	ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
 	defer cancel()
-	name := currentName(ctx, t.Replica, t.Dataset)
+	name := f.locate(ctx, t.Replica, t.Dataset)
 	if name != "" && name != t.Dataset {
 		t.Dataset = name
-		return fenceDataset(t)
+		return f.dataset(t)
 	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("find out whether %s was renamed: %w", t.Dataset, ctx.Err())
@@ -162,11 +228,4 @@ func currentName(ctx context.Context, replica, recorded string) string {
 	case <-ctx.Done():
 		return recorded
 	}
-}
-
-// sever disconnects clients from every mountpoint at which the dataset was exported.
-func sever(clients *endpoint.Severer, replica, dataset string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), severTimeout)
-	defer cancel()
-	return clients.Sever(ctx, replica, dataset)
 }

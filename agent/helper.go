@@ -11,10 +11,10 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/home"
 	"tarn/agent/inventory"
@@ -179,17 +179,17 @@ func CheckHelperFile(file string) error {
 // RunDeadmanWithin is RunDeadman for a dead-man that the helper starts. It does not trust the agent's
 // orders, and fences only ZFS datasets at or below those in within, and claimed ones in place.
 func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
-	clients := endpoint.NewSeverer(dir)
-	return lease.DeadmanMain(dir, func(t lease.Target) error {
-		if !place.Handed(dir, t.Container.Root, true) {
+	steps := newFencer(dir)
+	return lease.DeadmanMain(dir, func(t lease.Target, grace time.Duration) error {
+		if t.Container.Root != "" && !place.Handed(dir, t.Container.Root, true) {
 			t.Container = lease.Container{}
 		}
 		if t.Engine == StorageZFS && t.Replica != "" {
-			return fence(dir, clients, t)
+			return steps.fence(t, grace)
 		}
 		for _, root := range within {
 			if (t.Engine == StorageZFS || t.Engine == targetAddress) && (t.Dataset == root || strings.HasPrefix(t.Dataset, root+"/")) {
-				return fence(dir, clients, t)
+				return steps.fence(t, grace)
 			}
 		}
 		return fmt.Errorf("dataset %s is not below %s: it is not this agent's", path.Clean(t.Dataset), strings.Join(within, ", "))

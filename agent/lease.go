@@ -113,7 +113,7 @@ func (l *hostLease) openDeadman(news signal) (guard lease.Guard, err error) {
 	}
 	l.deadman, err = lease.NewDeadman(lease.DeadmanConfig{
 		Command: append(slices.Clone(l.cfg.DeadmanCommand), l.cfg.DataDir), Start: l.cfg.Helper.startDeadman(),
-		Fenced: l.fenced, Changed: news.send, Logger: l.cfg.Logger,
+		Grace: func() time.Duration { return l.Grace() }, Fenced: l.fenced, Changed: news.send, Logger: l.cfg.Logger,
 	})
 	return l.deadman, err
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"tarn/internal/mounts"
@@ -14,6 +15,9 @@ import (
 // fenceDeadline is the timeout for each step of Fence. It is short because the caller has other
 // datasets to fence.
 const fenceDeadline = 5 * time.Second
+
+// detachPatience is how long Fence waits for its unmounts before it sets readonly=on.
+const detachPatience = time.Second
 
 // Fence makes a dataset and those below it unreachable by path immediately. It does not depend on the process that
 // manages the dataset, which may be stopped or dead. It is idempotent.
@@ -35,11 +39,15 @@ func Fence(ctx context.Context, dataset string) error {
 	if err := ValidateDataset(dataset); err != nil {
 		return &Error{Op: "fence", Object: dataset, Class: ErrInvalid, Text: err.Error()}
 	}
+	readOnly := sync.OnceValue(func() error { return fenceMark(ctx, dataset, "readonly=on") })
+	if KernelModule() { // a stuck mount must not keep the dataset writable
+		defer time.AfterFunc(detachPatience, func() { _ = readOnly() }).Stop()
+	}
 	inside, outside := mountsBelow(dataset)
 	below := detachAll(ctx, inside)
 	inUse, err := detachInTime(ctx, dataset)
 	if KernelModule() {
-		err = errors.Join(err, fenceMark(ctx, dataset, "readonly=on"))
+		err = errors.Join(err, readOnly())
 	} else if inUse != "" {
 		err = errors.Join(err, fenceMark(ctx, dataset, propDetached+"="+inUse))
 	}

@@ -27,6 +27,8 @@ type DeadmanConfig struct {
 	// Patience is the timeout for a confirmation. After it the dead-man counts as stuck and is
 	// replaced. The default is 1 s.
 	Patience time.Duration
+	// Grace, if set, returns how long the leader waits after a deadline.
+	Grace func() time.Duration
 	// Fenced, if set, is called when the dead-man has fenced a target or has failed to.
 	Fenced func(target Target, err error)
 	// Changed, if set, is called when the result of Up or Trouble has changed. It must not block.
@@ -81,6 +83,9 @@ func NewDeadman(config DeadmanConfig) (*Deadman, error) {
 	if config.Stderr == nil {
 		config.Stderr = os.Stderr
 	}
+	if config.Grace == nil {
+		config.Grace = func() time.Duration { return 0 }
+	}
 	if config.Fenced == nil {
 		config.Fenced = func(Target, error) {}
 	}
@@ -118,6 +123,7 @@ func (d *Deadman) Overdue() bool {
 // Arm sends extended deadlines to the dead-man and waits for its confirmation. If no dead-man is
 // running, it first waits for one. After an error the caller must not rely on the deadlines.
 func (d *Deadman) Arm(ctx context.Context, armed []Armed) error {
+	grace := d.config.Grace()
 	d.mu.Lock()
 	up := d.up
 	d.mu.Unlock()
@@ -135,7 +141,7 @@ func (d *Deadman) Arm(ctx context.Context, armed []Armed) error {
 	for _, a := range armed {
 		d.armed[a.Target] = max(d.armed[a.Target], a.Deadline)
 	}
-	confirmed, err := d.send(s, order{Arm: armed})
+	confirmed, err := d.send(s, order{Arm: armed, Grace: grace})
 	d.mu.Unlock()
 	if err != nil {
 		return err

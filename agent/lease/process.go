@@ -22,6 +22,8 @@ type RunConfig struct {
 	// Fence makes a target unreachable for writers. It is retried until it returns nil, so it must be
 	// idempotent, and succeed for a target that is gone.
 	Fence func(Target) error
+	// Grace, if set, is told how long the leader waits after a deadline.
+	Grace func(time.Duration)
 	// Backstop enforces the deadlines if the dead-man cannot. It may be nil.
 	Backstop Backstop
 	// Clock returns the current time. The default is BootTime.
@@ -228,6 +230,9 @@ func (h *deadmanLoop) obey(o order) {
 	}
 	h.unanswered = append(h.unanswered, o.Sequence)
 	h.raise(o.Arm)
+	if o.Grace > 0 && h.config.Grace != nil {
+		h.config.Grace(o.Grace)
+	}
 	for _, t := range o.Forget {
 		delete(h.armed, t)
 		delete(h.retry, t)

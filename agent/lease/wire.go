@@ -48,6 +48,8 @@ type order struct {
 	Sequence uint64   `json:"seq"`
 	Arm      []Armed  `json:"arm,omitempty"`
 	Forget   []Target `json:"forget,omitempty"`
+	// Grace is RenewLeaseResponse.grace, or 0 if it is unknown.
+	Grace time.Duration `json:"grace,omitempty"`
 	// HandOver is sent by a successor, once to request the deadlines and once to confirm them.
 	HandOver bool `json:"hand_over,omitempty"`
 }

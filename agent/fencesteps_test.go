@@ -1,0 +1,102 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tarn/agent/lease"
+)
+
+// troubledSteps are steps of a fence, of which one fails or hangs. They record when the others were done.
+type troubledSteps struct {
+	step, victim string // "" is the victim for all shares
+	hangs        bool
+	released     chan struct{}
+	done         sync.Map // time.Time, by step and replica
+}
+
+func (s *troubledSteps) hits(step, replica string) bool {
+	return step == s.step && (s.victim == "" || s.victim == replica)
+}
+
+func (s *troubledSteps) run(step, replica string, timeout <-chan struct{}) error {
+	if !s.hits(step, replica) {
+		s.done.LoadOrStore(step+replica, time.Now())
+		return nil
+	}
+	if s.hangs {
+		select {
+		case <-s.released:
+		case <-timeout:
+		}
+	}
+	return errors.New(step + " fails")
+}
+
+// fencer returns steps that ignore their timeouts, except for the one that has a goroutine of its own.
+func (s *troubledSteps) fencer() fencer {
+	return fencer{
+		recorded: func(_, id string) (string, bool, error) { return "", true, s.run("recorded", id, nil) },
+		locate: func(ctx context.Context, id, name string) string {
+			_ = s.run("locate", id, ctx.Done())
+			return name
+		},
+		sever:     func(_ context.Context, id, _ string) error { return s.run("sever", id, nil) },
+		kill:      func(_ context.Context, id string) error { return s.run("kill", id, nil) },
+		dataset:   func(t lease.Target) error { return s.run("dataset", t.Replica, nil) },
+		newcomers: func(t lease.Target) error { return s.run("newcomers", t.Replica, nil) },
+	}
+}
+
+var fenceSteps = []string{"recorded", "locate", "sever", "kill", "dataset", "newcomers"}
+
+func TestNoStepHoldsUpTheFence(t *testing.T) {
+	for _, step := range fenceSteps {
+		for _, c := range []struct {
+			shares int
+			victim string
+		}{{1, ""}, {200, "r7"}, {200, ""}} {
+			for _, hangs := range []bool{false, true} {
+				t.Run(fmt.Sprint(step, c, hangs), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						checkFence(t, &troubledSteps{step: step, victim: c.victim, hangs: hangs, released: make(chan struct{})}, c.shares)
+					})
+				})
+			}
+		}
+	}
+}
+
+// checkFence lets leases end under the dead-man's loop, with the least grace that the default lease.enforcement allows.
+func checkFence(t *testing.T, s *troubledSteps, shares int) {
+	const length, grace = 10 * time.Second, time.Second
+	var armed []lease.Armed
+	for i := range shares {
+		id := fmt.Sprint("r", i)
+		armed = append(armed, lease.Armed{Target: lease.Target{Engine: StorageZFS, Dataset: "tank/" + id, Replica: id}, Deadline: length})
+	}
+	order, _ := json.Marshal(map[string]any{"seq": 1, "arm": armed, "grace": grace})
+	ctx, cancel := context.WithTimeout(t.Context(), length+grace)
+	defer cancel()
+	defer close(s.released)
+	start, told := time.Now(), time.Duration(0)
+	_ = lease.RunDeadman(ctx, lease.RunConfig{
+		In: bytes.NewReader(order), Out: io.Discard, Clock: func() time.Duration { return time.Since(start) },
+		Grace: func(d time.Duration) { told = d }, Fence: func(t lease.Target) error { return s.fencer().fence(t, told) },
+	})
+	for _, a := range armed {
+		for _, step := range fenceSteps {
+			if at, done := s.done.Load(step + a.Replica); !s.hits(step, a.Replica) && (!done || at.(time.Time).Sub(start) > length+grace/2) {
+				t.Fatalf("step %s of %s was not done in half of the grace", step, a.Replica)
+			}
+		}
+	}
+}
