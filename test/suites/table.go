@@ -51,7 +51,7 @@ var suites = []suite{
 	onHost("race",
 		step{name: "concurrent", packages: "./...", except: "./agent/... ./zfs/... ./test/... " + sequential, race: true, flags: "-p 3 -parallel 4"},
 		step{name: "sequential", packages: sequential, short: true, race: true}),
-	onHost("model", step{packages: sequential + " ./test ./test/model ./test/suites"}),
+	onHost("model", step{packages: sequential + " ./test ./test/model/... ./test/suites"}),
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
 		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
