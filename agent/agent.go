@@ -120,7 +120,7 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 		return err
 	}
 	a.pools.orphans.Leased, a.pools.orphans.Exports = a.lease.covers, a.mirrors.stopping(a.exports)
-	if a.streams, err = newStreams(cfg, peers, a.storage, a.pools, a.workers, a.liveness, counters); err != nil {
+	if a.streams, err = newStreams(cfg, peers, a.storage, a.pools, a.lease, a.liveness, counters); err != nil {
 		return err
 	}
 	if a.ring, err = newRing(cfg, peers, a.storage, a.registry, counters, news); err != nil {
@@ -135,6 +135,7 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	}
 	a.trees, a.pools.orphans.Places = &trees{cfg: cfg, storage: a.storage.Storage, workers: a.workers, places: places, pools: a.pools.inventories}, places
 	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers, places, a.trees}).answer, news)
+	a.lease.saved.confirmed, a.lease.poolLost = reports.resend, a.pools.lost
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
 		clients: &a.nfs.clients, offsite: a.offsite,
@@ -147,7 +148,7 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	}
 	a.follower = &follower{
 		control: a.control, host: host, held: held, lease: a.lease, reports: reports, workers: a.workers, purges: a.pools.purges, live: a.liveness, log: cfg.Logger,
-		offsite: a.offsite,
+		offsite: a.offsite, saved: &savedAssignments{workers: a.workers, changed: make(signal, 1)},
 	}
 	metrics.RegisterLocal(a.registry, a.local)
 	return err

@@ -137,6 +137,7 @@ func (f *workerFactory) failed() { f.counters.WorkerRestarts.WithLabelValues("er
 // left implements factory. It drops the replica's lease state, reports and metrics.
 func (f *workerFactory) left(as *tarnv1.Assignment) {
 	f.lease.Forget(as.GetReplicaId())
+	f.lease.pledger.forget(as.GetReplicaId())
 	f.order.exported.Delete(as.GetReplicaId())
 	f.reports.forget(as.GetReplicaId())
 	f.counters.Forget(as.GetShareId(), as.GetReplicaId())

@@ -57,23 +57,25 @@ func newFencer(dir string) fencer {
 
 // fence makes a dataset inaccessible. grace is the time until another host may serve it, or 0 if that is unknown.
 // Clients are cut off first, so that they wait and get no errors. The file system is fenced after half of grace at the
-// latest, whichever step has failed or hangs.
+// latest, even if that has failed or hangs.
 func (f fencer) fence(t lease.Target, grace time.Duration) error {
 	if t.Engine == targetAddress {
 		return inTime(func(ctx context.Context) error { return gluster.Sever(ctx, f.dir, t.Dataset) })
 	}
 	headStart, cancel := context.WithTimeout(context.Background(), min(severTimeout, cmp.Or(grace/2, severTimeout)))
 	defer cancel()
-	name, claimed, unread := f.claim(headStart, t)
-	if !claimed {
-		return nil // it was not adopted yet, or has been given back
+	if t.Replica != "" { // only the record allows the fence, so it is awaited
+		name, claimed, err := f.recorded(f.dir, t.Replica)
+		if err == nil && !claimed {
+			return nil // it was not adopted yet, or has been given back
+		}
+		t.Dataset = cmp.Or(name, t.Dataset)
 	}
-	t.Dataset = name
 	var cut error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		cut = f.cutOff(cmp.Or(t.Replica, path.Base(name)), name)
+		cut = f.cutOff(cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
 	}()
 	current, doubt := f.current(headStart, t)
 	select {
@@ -82,27 +84,7 @@ func (f fencer) fence(t lease.Target, grace time.Duration) error {
 	}
 	err := f.fenceStorage(current, doubt)
 	<-done
-	return errors.Join(unread, cut, err)
-}
-
-// claim returns the recorded name of a target's dataset. The dataset counts as claimed if the record cannot be read.
-func (f fencer) claim(ctx context.Context, t lease.Target) (dataset string, claimed bool, err error) {
-	if t.Replica == "" {
-		return t.Dataset, true, nil
-	}
-	found := make(chan string, 1)
-	go func() {
-		defer close(found)
-		if name, claimed, err := f.recorded(f.dir, t.Replica); claimed || err != nil {
-			found <- cmp.Or(name, t.Dataset)
-		}
-	}()
-	select {
-	case dataset, claimed = <-found:
-		return dataset, claimed, nil
-	case <-ctx.Done():
-		return t.Dataset, true, fmt.Errorf("read the record of %s: %w", t.Dataset, ctx.Err())
-	}
+	return errors.Join(cut, err)
 }
 
 // current returns the target under its present name. With doubt, it may be mounted under another one.

@@ -93,6 +93,12 @@ func checkFence(t *testing.T, s *troubledSteps, shares int) {
 		Grace: func(d time.Duration) { told = d }, Fence: func(t lease.Target) error { return s.fencer().fence(t, told) },
 	})
 	for _, a := range armed {
+		if s.hangs && s.hits("recorded", a.Replica) {
+			if _, done := s.done.Load("dataset" + a.Replica); done {
+				t.Fatalf("%s was fenced without its record", a.Replica)
+			}
+			continue
+		}
 		for _, step := range fenceSteps {
 			if at, done := s.done.Load(step + a.Replica); !s.hits(step, a.Replica) && (!done || at.(time.Time).Sub(start) > length+grace/2) {
 				t.Fatalf("step %s of %s was not done in half of the grace", step, a.Replica)

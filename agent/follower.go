@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
+	"slices"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -44,6 +47,7 @@ type follower struct {
 	live     *liveness
 	log      *slog.Logger
 	offsite  *offsiteHost // nil unless the host is off-site
+	saved    *savedAssignments
 	assigned assigned.Set // the assignments applied so far
 }
 
@@ -75,24 +79,57 @@ func (f *follower) Run(ctx context.Context) error {
 	}
 }
 
-// begin registers the host. If that takes longer than patience, it meanwhile starts workers for the
-// replicas whose rights to write were saved by the previous agent process.
-func (f *follower) begin(ctx context.Context, patience time.Duration) error {
-	if resumed := f.lease.resumed; len(resumed) > 0 {
-		done := make(chan struct{})
-		late := time.AfterFunc(patience, func() {
-			defer close(done)
-			f.log.Warn("the control plane does not answer; what this host may write is served without it", "replicas", len(resumed))
-			f.lease.follow(resumed)
-			f.workers.apply(assigned.Change{After: resumed, Whole: true})
-		})
-		defer func() {
-			if !late.Stop() {
-				<-done
-			}
-		}()
+// begin registers the host. If that takes long, it meanwhile goes on with the work that the previous agent has saved.
+func (f *follower) begin(ctx context.Context) error {
+	waiting, registered := context.WithCancel(ctx)
+	var alone sync.WaitGroup
+	alone.Go(func() { f.workAlone(waiting) })
+	err := f.register(ctx)
+	registered()
+	if alone.Wait(); err == nil {
+		f.lease.saved.wake(false)
 	}
-	return f.register(ctx)
+	return err
+}
+
+// workAlone resumes the saved work unless a leader has refused this agent. Rights from an earlier boot wait for the
+// length of a lease, since the network and the nodes may still be starting.
+func (f *follower) workAlone(ctx context.Context) {
+	leases, rights, rejected := f.lease.cfg.Lease, f.lease.resumed, &f.lease.pledger.rejected
+	if loop.Sleep(ctx, leases.Renew/2) != nil || rejected.Load() && len(rights) == 0 {
+		return
+	}
+	f.resume(rights)
+	if loop.Sleep(ctx, leases.Duration) == nil && !rejected.Load() {
+		if woken := f.lease.saved.wake(true); len(woken) > 0 {
+			f.resume(append(woken, rights...))
+		}
+	}
+	for range loop.Ticks(ctx, leases.Renew) {
+		// A clone must not go on pulling in the original's name. Its workers first get the time to unmount.
+		if f.lease.refusedForGood() && f.lease.Count() == 0 && loop.Sleep(ctx, leases.Duration) == nil {
+			f.workers.apply(assigned.Change{Whole: true})
+			return
+		}
+	}
+}
+
+// resume starts the workers of saved assignments. Those that were saved with a right come first.
+func (f *follower) resume(rights []*tarnv1.Assignment) {
+	var others []*tarnv1.Assignment
+	if f.offsite == nil { // an off-site host trusts its clock only after the cluster has answered
+		others = f.saved.load()
+	}
+	byID := map[string]*tarnv1.Assignment{}
+	for _, as := range slices.Concat(others, rights) {
+		byID[as.GetReplicaId()] = withoutDeletions(as)
+	}
+	if all := slices.Collect(maps.Values(byID)); len(all) > 0 {
+		f.log.Warn("the control plane does not answer; this host goes on with its saved work", "replicas", len(all))
+		f.lease.follow(all)
+		f.workers.apply(assigned.Change{After: all, Whole: true})
+		f.lease.saved.changed.send()
+	}
 }
 
 // register registers the host, and counts each attempt as an iteration of the follower's loop.
@@ -152,9 +189,11 @@ func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
 		f.lease.Change(f.lease.wanted(c.Before), f.lease.wanted(c.After))
 	}
 	f.lease.spareInPlace(c.After)
+	f.lease.refreshTerms(c.After)
 	f.reports.expect(c)
 	f.purges.Want(purges)
 	f.workers.apply(c)
 	f.lease.saved.changed.send()
+	f.saved.changed.send()
 	f.held.assigned(f.assigned.Len())
 }

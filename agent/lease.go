@@ -17,7 +17,9 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/lease"
+	"tarn/agent/stream"
 	"tarn/controlplane/client"
+	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -25,11 +27,16 @@ import (
 // hostLease is the host's lease, with the dead-man that ends service at its end.
 type hostLease struct {
 	*lease.Keeper
-	cfg     Config
-	deadman *lease.Deadman // nil: nothing enforces the lease
-	workers *workers
-	actions *prometheus.CounterVec
-	saved   *savedRights
+	cfg      Config
+	deadman  *lease.Deadman // nil: nothing enforces the lease
+	workers  *workers
+	actions  *prometheus.CounterVec
+	saved    *savedRights
+	tickets  stream.Tickets
+	pledger  *pledger
+	poolLost func(name string) bool
+	// renewed is when the leader last answered a renewal, and refused since when it refuses each call. Both may be nil.
+	renewed, refused atomic.Pointer[time.Time]
 	// resumed holds the assignments whose rights to write were saved by the previous agent process.
 	resumed []*tarnv1.Assignment
 	failure atomic.Pointer[tarnv1.FenceFailure] // the dead-man's last
@@ -37,6 +44,7 @@ type hostLease struct {
 
 func newHostLease(cfg Config, control *controlLink, workers *workers, live *liveness, clones *cloneGuard, counters *metrics.Agent, news signal) (*hostLease, error) {
 	l := &hostLease{cfg: cfg, workers: workers, actions: counters.FenceActions}
+	l.pledger = &pledger{replicas: workers, started: time.Now(), last: map[string]pledge{}}
 	guard, err := l.openDeadman(news)
 	if err != nil {
 		return nil, err
@@ -44,7 +52,7 @@ func newHostLease(cfg Config, control *controlLink, workers *workers, live *live
 	l.Keeper, err = lease.NewKeeper(lease.Config{
 		HostID: control.host, SessionID: control.session, Renewer: renewer{control, l}, Guard: guard,
 		Every: cfg.Lease.Renew, Margin: cfg.Lease.Margin, Logger: cfg.Logger,
-		Beat: live.beat, AnotherLife: clones.supersede,
+		AskCopies: l.askCopies, Beat: live.beat, AnotherLife: clones.supersede,
 		Renewed: func(result string) {
 			counters.LeaseRenewals.WithLabelValues(result).Inc()
 			l.saved.changed.send()
@@ -56,10 +64,13 @@ func newHostLease(cfg Config, control *controlLink, workers *workers, live *live
 	})
 	l.saved = &savedRights{
 		dir: filepath.Join(cfg.DataDir, rightsDir), machine: cfg.Machine, keeper: l.Keeper, workers: workers,
-		changed: make(signal, 1), log: cfg.Logger, files: map[string]*tarnv1.Assignment{},
+		changed: make(signal, 1), log: cfg.Logger, files: map[string]rightFile{},
 	}
 	if err == nil && !clones.superseded() {
 		l.resumed, err = l.saved.load(l.deadman)
+	}
+	if err == nil {
+		l.saved.noteVersions()
 	}
 	return l, err
 }
@@ -74,23 +85,41 @@ type renewer struct {
 func (r renewer) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
 	registered := r.control.registered.Load() != 0
 	resp, err := r.control.RenewLease(ctx, req)
+	if err == nil {
+		r.lease.renewed.Store(new(time.Now()))
+		r.lease.saved.changed.send() // a list may have gone out of use
+	}
 	if registered {
 		r.lease.endStandingIfRejected(ctx, err)
 	}
 	return resp, err
 }
 
-// endStandingIfRejected ends the standing rights if err shows that the control plane has rejected this
+// endStandingIfRejected ends the standing rights and all pledging if err shows that the control plane has rejected this
 // agent: the host was removed or revoked, or another machine is registered as this host.
 func (l *hostLease) endStandingIfRejected(ctx context.Context, err error) {
-	if _, follower := client.Detail[*tarnv1.NotLeader](err); follower || !connect.IsWireError(err) {
+	_, follower := client.Detail[*tarnv1.NotLeader](err)
+	_, revoked := client.Detail[*tarnv1.IdentityRevoked](err)
+	code := connect.CodeOf(err)
+	if follower || !connect.IsWireError(err) || code != connect.CodeFailedPrecondition && code != connect.CodeNotFound && !revoked {
+		if l.refused.Store(nil); err == nil {
+			l.pledger.rejected.Store(false)
+		}
 		return
 	}
-	_, revoked := client.Detail[*tarnv1.IdentityRevoked](err)
-	if code := connect.CodeOf(err); code == connect.CodeFailedPrecondition || code == connect.CodeNotFound || revoked {
+	l.pledger.rejected.Store(true)
+	l.refused.CompareAndSwap(nil, new(time.Now()))
+	ofThisBoot := slices.ContainsFunc(l.Rights(false), func(r lease.Right) bool { return !r.Terms.AfterBoot })
+	if ofThisBoot || code != connect.CodeFailedPrecondition || l.refusedForGood() {
 		l.EndStanding(ctx)
 		l.saved.changed.send()
 	}
+}
+
+// refusedForGood reports whether the leader's refusals are more than the wait after a boot, which each leader begins anew.
+func (l *hostLease) refusedForGood() bool {
+	since := l.refused.Load()
+	return since != nil && (l.renewed.Load() != nil || time.Since(*since) > 4*l.cfg.Lease.Duration+loop.LongestBackoff)
 }
 
 // covers reports whether the host currently holds the right to write the dataset.

@@ -192,3 +192,9 @@ func (p *preparer) properties(pool string) map[string]string {
 	}
 	return props
 }
+
+// lost reports whether a pool is gone or suspended.
+func (h *hostPools) lost(name string) bool {
+	health := pools.Find(h.Status(), name).Health
+	return !slices.Contains([]string{"", "UNKNOWN", "ONLINE", "DEGRADED"}, health)
+}

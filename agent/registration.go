@@ -98,7 +98,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 	able, err := s.Capabilities(ctx)
 	if err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
-		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true", inPlaceFeature: "true", backupFeature: "true"}
+		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true", pledgeFeature: "true", inPlaceFeature: "true", backupFeature: "true"}
 	}
 	all := map[string]string{"storage_engine": able.Engine, "storage_version": able.Version}
 	for name, on := range map[string]bool{
@@ -106,7 +106,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
 		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
-		arrivalFeature: true, proofFeature: true,
+		arrivalFeature: true, proofFeature: true, pledgeFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -120,6 +120,9 @@ const revertFeature = extraspec.RevertKey
 // standingFeature is the capability to hold standing rights. The leader assumes that a host without it
 // holds none.
 const standingFeature = "standing_rights"
+
+// pledgeFeature is the capability to give and use pledges.
+const pledgeFeature = "pledges"
 
 // inPlaceFeature is the capability to keep replicas in place.
 const inPlaceFeature = "in_place"

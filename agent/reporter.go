@@ -93,6 +93,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.FenceFailure = r.lease.fenceFailure()
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
+	r.lease.addPledges(req.GetReplicas())
 	r.leader.abridge(req, time.Now(), r.lease.workers.assignment)
 	if full {
 		req.Pools = r.pools.reports()

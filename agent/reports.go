@@ -53,6 +53,16 @@ func (r *reports) publish(report *tarnv1.ReplicaReport) {
 	r.news.send()
 }
 
+// resend queues the latest report of a replica again, because a part that the reporter adds has changed.
+func (r *reports) resend(replicaID string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.latest[replicaID] != nil {
+		r.changed[replicaID] = true
+		r.news.send()
+	}
+}
+
 // step records the result of a finished replication step.
 func (r *reports) step(replicaID, result string) {
 	r.mu.Lock()

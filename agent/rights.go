@@ -10,17 +10,21 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/lease"
+	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // rightsDir, in the data directory, holds one file for each replica that the next agent process may
-// continue to serve. The files are not synced, because they are valid only until a reboot.
+// continue to serve. Only the files that are valid after a reboot are synced.
 const rightsDir = "rights"
 
 // savedRight is the content of a file in rightsDir.
@@ -30,7 +34,7 @@ type savedRight struct {
 	Assignment []byte
 }
 
-// savedRights saves rights to write for the next agent process: standing rights always, and leases
+// savedRights saves rights to write for the next agent process: standing rights and the terms of pledges always, and leases
 // only at a planned restart.
 type savedRights struct {
 	dir, machine string
@@ -38,9 +42,20 @@ type savedRights struct {
 	workers      *workers
 	changed      signal // rights or assignments may have changed
 	log          *slog.Logger
+	// versions has PledgeReport.versions by replica. confirmed is called with a replica for which they have changed.
+	versions  atomic.Pointer[map[string][]string]
+	confirmed func(replicaID string)
 
 	mu    sync.Mutex
-	files map[string]*tarnv1.Assignment // saved files by replica; a nil value marks an outdated file
+	files map[string]rightFile // by replica
+}
+
+// rightFile describes a file in rightsDir.
+type rightFile struct {
+	right lease.Right
+	as    *tarnv1.Assignment // nil if the file is outdated
+	// dormant marks a right from an earlier boot, which is used only if no leader answers.
+	dormant bool
 }
 
 // load restores the rights that the previous agent process saved into the keeper, and returns their
@@ -51,34 +66,58 @@ func (s *savedRights) load(deadman *lease.Deadman) (resumed []*tarnv1.Assignment
 		return nil, fmt.Errorf("read rights to write: %w", err)
 	}
 	for _, e := range entries {
-		right, as, ok := s.read(e.Name())
-		if s.files[e.Name()] = as; !ok || !right.Standing {
+		file, ok := s.read(e.Name())
+		right := file.right
+		if s.files[e.Name()] = file; !ok || !right.Standing && right.Until > 0 {
 			ok = s.remove(e.Name()) == nil && ok // a lease may be resumed only once
 		}
-		if !ok {
+		if !ok || file.dormant {
 			continue
 		}
-		if !right.Standing && deadman != nil {
+		if !right.Standing && right.Until > lease.BootTime() && deadman != nil {
 			deadman.Inherit([]lease.Armed{{Target: right.Target, Deadline: right.Until}})
 		}
 		s.keeper.Resume(right)
-		resumed = append(resumed, as)
+		resumed = append(resumed, file.as)
 	}
 	return resumed, nil
 }
 
-// read parses a replica's file. It returns false if the file is damaged, is from another boot or
-// of a pool that has been renamed, or holds an expired lease.
-func (s *savedRights) read(id string) (lease.Right, *tarnv1.Assignment, bool) {
+// read parses a replica's file. It returns false if the file is damaged, is of a pool that has been renamed, or holds a
+// right that has ended for good.
+func (s *savedRights) read(id string) (rightFile, bool) {
 	saved, as := savedRight{}, &tarnv1.Assignment{}
 	text, err := os.ReadFile(filepath.Join(s.dir, id))
-	whole := err == nil && json.Unmarshal(text, &saved) == nil && proto.Unmarshal(saved.Assignment, as) == nil
-	lasts := saved.Right.Standing || saved.Right.Until > lease.BootTime()
+	if err = cmp.Or(err, json.Unmarshal(text, &saved)); err == nil {
+		err = proto.Unmarshal(saved.Assignment, as)
+	}
+	if err != nil {
+		s.log.Warn("a saved right to write is damaged, and is ignored", "replica", id, "err", err)
+		return rightFile{}, false
+	}
+	right, sameBoot := saved.Right, saved.Machine == s.machine
+	lasts := right.Terms.AfterBoot || sameBoot && (right.Standing || right.Until > lease.BootTime() || len(right.Terms.Copies) > 0)
 	_, here := s.workers.cfg.pool(as.GetPool())
-	return saved.Right, as, whole && lasts && here && s.machine != "" && saved.Machine == s.machine && as.GetReplicaId() == id
+	return rightFile{right, as, !sameBoot}, lasts && here && s.machine != "" && as.GetReplicaId() == id
 }
 
-// run keeps the files of standing rights up to date until ctx ends. It runs separately so that lease
+// wake ends the wait of the rights from an earlier boot. With use, it resumes them and returns their assignments.
+func (s *savedRights) wake(use bool) (resumed []*tarnv1.Assignment) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, file := range s.files {
+		if file.dormant && file.as != nil && use {
+			s.keeper.Resume(file.right)
+			resumed = append(resumed, file.as)
+		}
+		if file.dormant {
+			s.files[id] = rightFile{right: file.right}
+		}
+	}
+	return resumed
+}
+
+// run keeps the files up to date until ctx ends. It runs separately so that lease
 // renewals never wait for the disk.
 func (s *savedRights) run(ctx context.Context) error {
 	for failing := false; ; {
@@ -96,22 +135,49 @@ func (s *savedRights) run(ctx context.Context) error {
 	}
 }
 
-// save writes and removes files to match the current standing rights, and also the current leases if
-// leases is set. It returns the first error.
+// save writes and removes files to match Keeper.Rights. It returns the first error.
 func (s *savedRights) save(leases bool) (first error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id := range s.files {
-		if right, ok := s.keeper.Right(id); !ok || !right.Standing {
-			first = cmp.Or(first, s.remove(id))
-		}
-	}
+	held := map[string]bool{}
 	for _, right := range s.keeper.Rights(leases) {
-		if as := s.workers.assignment(right.ReplicaID); as != nil && right.Epoch == as.GetEpoch() && s.files[right.ReplicaID] != as {
+		held[right.ReplicaID], right.Pledged = true, false
+		as, file := s.workers.assignment(right.ReplicaID), s.files[right.ReplicaID]
+		if right.Standing {
+			right.Until = 0
+		}
+		if as != nil && right.Epoch == as.GetEpoch() && (file.as != as || !reflect.DeepEqual(file.right, right)) {
 			first = cmp.Or(first, s.write(right, as))
 		}
 	}
+	for id, file := range s.files {
+		if !held[id] && !file.dormant {
+			first = cmp.Or(first, s.remove(id))
+		}
+	}
+	for _, id := range s.noteVersions() {
+		s.confirmed(id)
+	}
 	return first
+}
+
+// noteVersions updates s.versions, and returns the replicas for which they have changed. The caller holds s.mu.
+func (s *savedRights) noteVersions() (changed []string) {
+	lists, versions := s.keeper.Lists(), map[string][]string{}
+	for _, file := range s.files {
+		lists[file.right.Terms.List] = true
+	}
+	for l := range lists {
+		versions[l.Owner] = append(versions[l.Owner], l.Version)
+		slices.Sort(versions[l.Owner])
+	}
+	before := s.versions.Swap(&versions)
+	for id, now := range versions {
+		if before != nil && !slices.Equal((*before)[id], now) {
+			changed = append(changed, id)
+		}
+	}
+	return changed
 }
 
 // write atomically replaces a replica's file. If writing fails, it removes the old file, whose access
@@ -125,20 +191,32 @@ func (s *savedRights) write(right lease.Right, as *tarnv1.Assignment) error {
 	if err != nil {
 		return fmt.Errorf("encode right to write: %w", err)
 	}
-	next := filepath.Join(s.dir, "next")
-	if err = errors.Join(os.MkdirAll(s.dir, 0o700), os.WriteFile(next, text, 0o600)); err == nil {
-		err = os.Rename(next, filepath.Join(s.dir, right.ReplicaID))
+	replace := replaceUnsynced
+	if right.Terms.AfterBoot || s.files[right.ReplicaID].right.Terms.AfterBoot {
+		replace = durable.Replace
 	}
-	if err != nil {
+	if err := errors.Join(os.MkdirAll(s.dir, 0o700), replace(filepath.Join(s.dir, right.ReplicaID), text)); err != nil {
 		return errors.Join(fmt.Errorf("save right to write: %w", err), s.remove(right.ReplicaID))
 	}
-	s.files[right.ReplicaID] = as
+	s.files[right.ReplicaID] = rightFile{right: right, as: as}
 	return nil
 }
 
+func replaceUnsynced(file string, text []byte) error {
+	next := filepath.Join(filepath.Dir(file), "next")
+	if err := os.WriteFile(next, text, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(next, file)
+}
+
 func (s *savedRights) remove(id string) error {
-	if err := os.Remove(filepath.Join(s.dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.files[id] = nil
+	err := os.Remove(filepath.Join(s.dir, id))
+	if (err == nil || errors.Is(err, fs.ErrNotExist)) && s.files[id].right.Terms.AfterBoot {
+		err = durable.SyncDir(s.dir)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.files[id] = rightFile{right: s.files[id].right}
 		return fmt.Errorf("forget right to write: %w", err)
 	}
 	delete(s.files, id)
@@ -155,7 +233,7 @@ func (s *savedRights) markEnded(reports []*tarnv1.ReplicaReport) {
 	defer s.mu.Unlock()
 	for i, r := range reports {
 		right, _ := s.keeper.Right(r.GetReplicaId())
-		if _, saved := s.files[r.GetReplicaId()]; right.Ended != 0 && !saved {
+		if file, saved := s.files[r.GetReplicaId()]; right.Ended != 0 && (!saved || file.right.Ended == right.Ended) {
 			reports[i] = proto.CloneOf(r)
 			reports[i].EndedStanding = right.Ended
 		}

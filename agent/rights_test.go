@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
@@ -17,7 +18,7 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]*tarnv1.Assignment{}}
+		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
 		s.workers = &workers{cfg: Config{Pools: []PoolConfig{{Name: "tank"}}}}
 		resumed, err := s.load(nil)
 		if err != nil {

@@ -127,10 +127,10 @@ func (a *Agent) work(ctx context.Context) error {
 	a.workers.begin(ctx)
 	group.Go(func() error {
 		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.dismissClients,
-			a.trees.run, a.offsite.run, a.workers.noteNames)
+			a.trees.run, a.offsite.run, a.workers.noteNames, a.follower.saved.run, a.serveLocalView)
 	})
 	group.Go(func() error {
-		if err := a.follower.begin(ctx, a.cfg.Lease.Renew); err != nil {
+		if err := a.follower.begin(ctx); err != nil {
 			return ignoreCanceled(ctx, err)
 		}
 		return runAll(ctx, a.follower.host.Run, a.reporter.Run, a.follower.Run)

@@ -16,6 +16,11 @@ func (a *Agent) local() metrics.Local {
 		LeasedShares: a.lease.Count(), AssignmentsRevision: a.workers.Revision(), OrphanDatasets: a.pools.orphans.Counts(),
 		DeadmanUp: a.lease.deadman != nil && a.lease.deadman.Up(),
 	}
+	view := a.localView()
+	l.WithoutLeader, l.SharesByRight = view.WithoutLeader.Seconds(), map[string]int{string(Stopped): 0, string(ByLease): 0, string(ByPledges): 0, string(Standing): 0}
+	for _, s := range view.Shares {
+		l.SharesByRight[string(s.Right)]++
+	}
 	for _, c := range a.pools.orphans.Divergent() {
 		l.OrphanedCopies = append(l.OrphanedCopies, metrics.CopySample{Share: c.GetShareId(), Bytes: float64(c.GetUsedBytes())})
 	}

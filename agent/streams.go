@@ -25,7 +25,8 @@ type streams struct {
 	workers *workers
 }
 
-func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools, workers *workers, live *liveness, counters *metrics.Agent) (s *streams, err error) {
+func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools, lease *hostLease, live *liveness, counters *metrics.Agent) (s *streams, err error) {
+	workers := lease.workers
 	s = &streams{cfg: cfg, peers: peers, live: live, workers: workers}
 	if plain := cfg.Stream; plain.PlainListen != "" {
 		cfg.Logger.Warn("streams to trusted networks leave without TLS", "networks", plain.networks())
@@ -36,11 +37,11 @@ func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools
 			return nil, err
 		}
 	}
-	if s.feed, err = stream.NewFeed(stream.FeedConfig{Client: peers.client, Logger: cfg.Logger}); err != nil {
+	if s.feed, err = stream.NewFeed(stream.FeedConfig{Client: peers.client, Pledge: lease.pledger.pledge, Logger: cfg.Logger}); err != nil {
 		return nil, err
 	}
 	s.server, err = stream.NewServer(stream.Config{
-		Engine: storage, Board: pools.board, PeerID: peers.hostID, Logger: cfg.Logger, Door: s.door,
+		Engine: storage, Board: pools.board, PeerID: peers.hostID, Logger: cfg.Logger, Door: s.door, Tickets: &lease.tickets,
 		Authorize: workers.authorize, Listed: cfg.unlessMarked(pools.listed), Can: storage.streamFlags,
 		StallTimeout: cfg.Stream.StallTimeout, MaxStreams: cfg.Stream.MaxStreams,
 		Sent: func(share, replica string, n int64) {

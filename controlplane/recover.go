@@ -6,6 +6,7 @@ import (
 
 	"tarn/controlplane/backup"
 	"tarn/controlplane/consensus"
+	"tarn/raftfsm"
 )
 
 // Survivor describes the Raft state on the disk of a stopped node, after the loss of a majority.
@@ -46,5 +47,7 @@ func Recover(ctx context.Context, cfg Config) (Survivor, error) {
 		return Survivor{}, fmt.Errorf("recover: %w", err)
 	}
 	me := consensus.Server{ID: n.id, Addr: n.cfg.Advertise}
-	return Survivor{n.id, peeked}, consensus.Recover(n.offlineConsensus(), []consensus.Server{me})
+	offline := n.offlineConsensus()
+	offline.FSM = raftfsm.Surviving{FSM: raftfsm.New(raftfsm.Config{})}
+	return Survivor{n.id, peeked}, consensus.Recover(offline, []consensus.Server{me})
 }

@@ -108,6 +108,10 @@ type Local struct {
 	LeaseRemaining float64
 	// LeasedShares is how many shares this host may write.
 	LeasedShares int
+	// SharesByRight counts the active shares by the right with which they are served.
+	SharesByRight map[string]int
+	// WithoutLeader is the number of seconds for which no leader has answered, or 0.
+	WithoutLeader float64
 	// AssignmentsRevision is the revision of the newest assignments that the agent has applied.
 	AssignmentsRevision uint64
 	// ControlContact is the number of seconds since the control plane last answered, or NaN if it

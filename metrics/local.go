@@ -84,6 +84,10 @@ func emitDivergentCopies(to scrape, local Local) {
 func (l Local) emit(to scrape) {
 	to.gauge("tarn_lease_remaining_seconds", "Time until this host must stop serving writes.", l.LeaseRemaining)
 	to.gauge("tarn_lease_shares", "Shares that this host may write.", float64(l.LeasedShares))
+	to.gauge("tarn_without_leader_seconds", "Time for which no leader has answered this host; 0 while one does.", l.WithoutLeader)
+	for right, n := range l.SharesByRight {
+		to.gauge("tarn_active_shares", "Shares that are active on this host, by the right with which they are served: lease, pledges, standing or none.", float64(n), "right", right)
+	}
 	to.gauge("tarn_assignments_revision", "Revision of the newest assignments that the agent acts on.", float64(l.AssignmentsRevision))
 	to.gauge("tarn_control_contact_age_seconds", "Time since the control plane last answered.", l.ControlContact)
 	to.gauge("tarn_deadman_up", "1 while the dead-man, which enforces the end of the lease, is running.", boolValue(l.DeadmanUp))

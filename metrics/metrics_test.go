@@ -109,7 +109,7 @@ func sampleLocal() Local {
 		Replicas:       []LocalReplica{r, other},
 		Pools:          []PoolSample{{Host: "h", Pool: "p", Size: 1, Free: 1}},
 		Links:          []LinkSample{{Host: "h", Peer: "i", RTT: 0.1}},
-		LeaseRemaining: 3, LeasedShares: 1, AssignmentsRevision: 9, ControlContact: 1,
+		LeaseRemaining: 3, LeasedShares: 1, SharesByRight: map[string]int{"lease": 1}, AssignmentsRevision: 9, ControlContact: 1,
 		OrphanDatasets: map[string]int{"p": 1}, DeadmanUp: true, OrphanedCopies: []CopySample{{Share: "gone", Bytes: 3}},
 	}
 }

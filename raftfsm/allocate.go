@@ -146,6 +146,11 @@ func (s *state) reservedAgainst(share *tarnv1.Share) map[string]string {
 			}
 		}
 	}
+	for o := range s.removals.all() {
+		if o.GetServiceAddress() != "" && share.GetShareNetworkId() == "" {
+			reserved[o.GetServiceAddress()] = o.GetShareId()
+		}
+	}
 	return reserved
 }
 
@@ -183,6 +188,9 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 		address, ok = from.free(used)
 	case !from.has(wanted):
 		return refuse(InvalidArgument, "extra_specs."+extraspec.AddressKey, "%s is not in the ranges of %s", address, name)
+	case reserved[address] != "" && len(tx.s.ReplicasOfShare(reserved[address])) == 0:
+		return refuse(FailedPrecondition, "extra_specs."+extraspec.AddressKey,
+			"a share that was deleted by force may still be served at %s; start or remove its host, or choose another address", address)
 	case reserved[address] != "":
 		return refuse(FailedPrecondition, "extra_specs."+extraspec.AddressKey,
 			"the host of share %s has not confirmed that it dropped %s; try again, or see `tarn share show %[1]s`", reserved[address], address)

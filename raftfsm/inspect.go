@@ -89,6 +89,7 @@ func RestoredState(w io.Writer, r io.Reader) error {
 	}
 	s.tokens, s.removals = newState().tokens, newState().removals
 	s.unsettle()
+	s.unbind()
 	s.index += RestoredGap
 	return s.write(w)
 }

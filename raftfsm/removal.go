@@ -54,8 +54,12 @@ func (tx *txn) orderRemoval(r *tarnv1.Replica) {
 		tx.s.removals.len() >= maxRemovals {
 		return
 	}
+	address := ""
+	if f := s.GetFencing(); f.GetPledging() != nil && f.GetOwnerReplicaId() == r.GetId() && s.GetShareNetworkId() == "" {
+		address = s.GetServiceAddress().GetAddress()
+	}
 	tx.putRemoval(&tarnv1.PurgeOrder{
-		HostId: r.GetHostId(), Pool: r.GetPool(), ShareId: r.GetShareId(), ReplicaId: r.GetId(), Epoch: s.GetFencing().GetEpoch(),
+		ServiceAddress: address, HostId: r.GetHostId(), Pool: r.GetPool(), ShareId: r.GetShareId(), ReplicaId: r.GetId(), Epoch: s.GetFencing().GetEpoch(),
 		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: "deleted by force", KeepUnsent: true, Dataset: r.GetDataset(), Source: IsSource(s, r),
 	})
 }

@@ -71,6 +71,8 @@ func (tx *txn) moveShare(t *raftv1.ShareTransition) bool {
 		return tx.finishRevert(t)
 	case t.GetIsolation() != nil:
 		return tx.changeIsolation(t)
+	case t.GetPledging() != nil:
+		return tx.changePledging(t)
 	case t.GetForeignEpoch() != 0:
 		return tx.passEpoch(t)
 	case t.GetMirror() != nil:

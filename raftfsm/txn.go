@@ -208,7 +208,7 @@ func (tx *txn) storeHost(next *tarnv1.Host) {
 	if !existed {
 		tx.touchHost(next.GetId(), "")
 	}
-	if old.GetAddress() != next.GetAddress() || old.GetAdminState() != next.GetAdminState() && tx.s.minVersion >= Version12 {
+	if old.GetAddress() != next.GetAddress() || (old.GetAdminState() != next.GetAdminState() || old.GetMachine() != next.GetMachine()) && tx.s.minVersion >= Version12 {
 		tx.touchPeersOf(next)
 	}
 	tx.note(KindHost, next.GetId(), "", "")

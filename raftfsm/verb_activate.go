@@ -105,7 +105,7 @@ func (tx *txn) checkLeaseProof(s *tarnv1.Share) *Error {
 		return nil
 	}
 	h, _ := tx.s.Host(owner.GetHostId())
-	if MayStand(s) {
+	if target, _ := tx.s.Replica(s.GetFencing().GetTargetReplicaId()); MayStand(s) || !tx.s.Bound(s, target) {
 		return refuse(FailedPrecondition, "proof", "host %s serves the share without a lease; attest that the host is down instead", h.GetName())
 	}
 	switch h.GetFenceClass() {
@@ -218,6 +218,7 @@ func (tx *txn) transferOwnership(s *tarnv1.Share, head uint64, notice *tarnv1.Us
 	tx.recordLoss(next, notice)
 	former, target := f.GetOwnerReplicaId(), f.GetTargetReplicaId()
 	f.OwnerReplicaId = target
+	bind(f)
 	clearProgress(f)
 	settle(f)
 	tx.nextEpoch(f, head)

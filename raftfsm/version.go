@@ -44,7 +44,7 @@ const (
 	// Version11 adds spares, moves of copies, tarn:repair_after, evacuated hosts, the replicas to which a share fails
 	// back, losses that end by themselves, the stays of members, pools' integrity, the ends of certificates, and mending.
 	Version11 = 11
-	// Version12 adds removal checks, pinned snapshots, and evacuations and failbacks that the leader runs.
+	// Version12 adds removal checks, pinned snapshots, pledges, and evacuations and failbacks that the leader runs.
 	Version12 = 12
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version12
@@ -65,7 +65,8 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if c := cmd.GetSetHostEvacuated(); cmd.GetDeleteReplica().GetAutomatic() || c.GetEnds() || c.GetExpectedRevision() != 0 {
+	if c := cmd.GetSetHostEvacuated(); cmd.GetDeleteReplica().GetAutomatic() || c.GetEnds() || c.GetExpectedRevision() != 0 ||
+		slices.ContainsFunc(cmd.GetTransitions().GetShares(), func(t *raftv1.ShareTransition) bool { return t.GetPledging() != nil }) {
 		return Version12
 	}
 	if usesPlacement(cmd) || usesUpkeep(cmd) {

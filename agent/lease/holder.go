@@ -23,6 +23,9 @@ type Holder struct {
 	released    bool
 	// unguarded lists standing rights that have ended and have no deadline at the guard yet.
 	unguarded []grant
+	// pledges has the last pledge of each copy, and relied the end of the pledges that were used under each list.
+	pledges map[Question]period
+	relied  map[List]time.Duration
 }
 
 // grant is the right to write one share until an instant.
@@ -32,6 +35,9 @@ type grant struct {
 	// If standing is set, the right does not end at until. ended is LeaseShare.ends_standing.
 	standing bool
 	ended    uint64
+	terms    Terms
+	// pledged is the lease that the copies have given.
+	pledged period
 }
 
 // Asked records one lease request, so that the response can be matched against it.
@@ -48,7 +54,7 @@ type Asked struct {
 // NewHolder returns an empty Holder. margin is how long before the end of a lease the host must stop
 // serving writes.
 func NewHolder(margin time.Duration) *Holder {
-	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}, targets: map[Target]int{}}
+	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}, targets: map[Target]int{}, pledges: map[Question]period{}, relied: map[List]time.Duration{}}
 }
 
 // Want replaces the set of wanted shares, and drops every grant whose share is missing from the new
@@ -134,20 +140,20 @@ func (a Asked) Judge(answer *tarnv1.RenewLeaseResponse) (granted []Share, until 
 func (h *Holder) Take(granted []Share, asked Asked, until time.Duration) {
 	for _, s := range granted {
 		if h.wanted[s.ReplicaID] == s {
-			h.grants[s.ReplicaID] = grant{share: s, sent: asked.Sent, until: until}
+			h.grants[s.ReplicaID] = grant{share: s, sent: asked.Sent, until: until, pledged: h.grants[s.ReplicaID].pledged}
 		}
 	}
 }
 
-// Stand marks the standing rights among the grants that Take has just recorded, and returns their
-// targets. The caller must disarm those at the guard.
+// Stand adds their terms to the grants that Take has just recorded, and returns the targets of the standing
+// rights among them. The caller must disarm those at the guard.
 func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing []Target) {
 	for _, said := range answer.GetGranted() {
 		g, ok := h.grants[said.GetReplicaId()]
 		if !ok || g.sent != asked.Sent || g.share.Epoch != said.GetEpoch() {
 			continue
 		}
-		g.standing, g.ended = said.GetStanding(), said.GetEndsStanding()
+		g.standing, g.ended, g.terms = said.GetStanding(), said.GetEndsStanding(), termsOf(said.GetTerms(), answer)
 		h.grants[said.GetReplicaId()] = g
 		if g.standing {
 			standing = append(standing, g.share.Target)
@@ -198,7 +204,17 @@ func (h *Holder) Held(shareID, replicaID string, epoch uint64, now time.Duration
 // requires that it was requested after the last pause, that more than the margin is left of it, and
 // that Look was called within the last margin.
 func (h *Holder) valid(g grant, now time.Duration) bool {
-	return !h.released && (g.standing || g.sent >= h.fresh && now < g.until-h.margin && now-h.beat <= h.margin)
+	return !h.released && (g.standing || now < h.until(g)-h.margin && now-h.beat <= h.margin)
+}
+
+// until returns the end of a grant's lease, be it the leader's or the copies'. It is 0 if a pause has voided both.
+func (h *Holder) until(g grant) (end time.Duration) {
+	for _, s := range [...]period{{g.sent, g.until}, g.pledged} {
+		if s.sent >= h.fresh {
+			end = max(end, s.until)
+		}
+	}
+	return end
 }
 
 // held returns the set of replicas that may be written now.
@@ -215,8 +231,8 @@ func (h *Holder) held(now time.Duration) map[string]bool {
 // deadline returns the earliest end of the held leases, without subtracting the margin.
 func (h *Holder) deadline(now time.Duration) (first time.Duration, found bool) {
 	for _, g := range h.grants {
-		if h.valid(g, now) && !g.standing && (!found || g.until < first) {
-			first, found = g.until, true
+		if h.valid(g, now) && !g.standing && (!found || h.until(g) < first) {
+			first, found = h.until(g), true
 		}
 	}
 	return first, found
@@ -225,7 +241,7 @@ func (h *Holder) deadline(now time.Duration) (first time.Duration, found bool) {
 // next returns the time until the first lease enters its margin, or wait if that is shorter.
 func (h *Holder) next(now, wait time.Duration) time.Duration {
 	for _, g := range h.grants {
-		if left := g.until - h.margin - now; left > 0 {
+		if left := h.until(g) - h.margin - now; left > 0 {
 			wait = min(wait, left)
 		}
 	}

@@ -45,6 +45,8 @@ type Config struct {
 	HostID    string
 	SessionID string
 	Renewer   Renewer
+	// AskCopies, if set, sends questions to the hosts of copies, and must not block. The answers go to Keeper.Pledged.
+	AskCopies func(byHost map[string][]Question)
 	// Guard, if set, must confirm a deadline before the lease counts.
 	Guard Guard
 	// Every is the time between renewals: 50 ms or more, at most a third of the
@@ -92,19 +94,23 @@ func (c Config) validate() error {
 
 // Keeper holds the host's lease. Safe for concurrent use.
 type Keeper struct {
-	config Config
-	kick   chan struct{}
-	last   LastGrant
+	config  Config
+	kick    chan struct{}
+	pledged chan struct{}
+	last    LastGrant
+	// taking is held from arming to taking a lease, so that the guard keeps no deadline for a right that has become standing.
+	taking sync.Mutex
 
-	mu      sync.Mutex
-	holder  *Holder
-	held    map[string]bool          // as last announced
-	lacking map[string]Share         // wanted and not held, as last announced
-	changed map[string]chan struct{} // by replica; closed when its lease is gained or lost
-	nonce   uint64
-	heard   bool   // Want has been called, so the leader knows the session
-	token   []byte // from the last response; the next request echoes it
-	grace   time.Duration
+	mu       sync.Mutex
+	holder   *Holder
+	held     map[string]bool          // as last announced
+	lacking  map[string]Share         // wanted and not held, as last announced
+	changed  map[string]chan struct{} // by replica; closed when its lease is gained or lost
+	outdated map[string]bool          // by List.Owner
+	nonce    uint64
+	heard    bool   // Want has been called, so the leader knows the session
+	token    []byte // from the last response; the next request echoes it
+	grace    time.Duration
 }
 
 // NewKeeper returns a Keeper that holds nothing until Run.
@@ -131,12 +137,14 @@ func NewKeeper(config Config) (*Keeper, error) {
 		config.Moved = func(int, int) {}
 	}
 	return &Keeper{
-		config:  config,
-		kick:    make(chan struct{}, 1),
-		holder:  NewHolder(config.Margin),
-		held:    map[string]bool{},
-		lacking: map[string]Share{},
-		changed: map[string]chan struct{}{},
+		config:   config,
+		kick:     make(chan struct{}, 1),
+		pledged:  make(chan struct{}, 1),
+		outdated: map[string]bool{},
+		holder:   NewHolder(config.Margin),
+		held:     map[string]bool{},
+		lacking:  map[string]Share{},
+		changed:  map[string]chan struct{}{},
 	}, nil
 }
 
@@ -264,6 +272,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return k.watch(ctx) })
 	group.Go(func() error { return k.renewals(ctx) })
+	if k.config.AskCopies != nil {
+		group.Go(func() error { return k.askCopies(ctx) })
+	}
 	defer k.Release()
 	return group.Wait()
 }

@@ -4,16 +4,17 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"reflect"
 	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	tarnv1 "tarn/proto/tarn/v1"
-
 	"google.golang.org/protobuf/types/known/durationpb"
 	"pgregory.net/rapid"
+
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 const (
@@ -482,7 +483,7 @@ func TestChangeIsWantForAPart(t *testing.T) {
 				epochs[id] = rapid.Uint64Range(0, 2).Draw(t, "epoch")
 			}
 			if whole.Want(of(all)) != parts.Change(before, of(ids)) || !maps.Equal(whole.wanted, parts.wanted) ||
-				!maps.Equal(whole.targets, parts.targets) || !maps.Equal(whole.grants, parts.grants) {
+				!maps.Equal(whole.targets, parts.targets) || !reflect.DeepEqual(whole.grants, parts.grants) {
 				t.Fatalf("whole %+v, by parts %+v", whole, parts)
 			}
 			granted := of(rapid.SliceOf(rapid.SampledFrom(all)).Draw(t, "granted"))

@@ -98,6 +98,8 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 	}
 	k.revoke(resp.GetRevoked(), asked)
 	k.guardEnded(ctx)
+	k.taking.Lock()
+	defer k.taking.Unlock()
 	if err := k.arm(ctx, withoutStanding(granted, resp), until); err != nil {
 		k.config.Renewed("unguarded")
 		return errors.Join(errUnguarded, err)
@@ -144,10 +146,11 @@ func (k *Keeper) request(all bool) (asked Asked, token []byte, ok bool) {
 		return Asked{}, nil, false
 	}
 	k.nonce++
+	defer clear(k.outdated)
 	if all {
 		return k.holder.Ask(k.nonce, k.config.Clock()), k.token, true
 	}
-	return Asked{Nonce: k.nonce, Shares: maps.Clone(k.lacking), Sent: k.config.Clock()}, k.token, true
+	return Asked{Nonce: k.nonce, Shares: k.unsure(), Sent: k.config.Clock()}, k.token, true
 }
 
 func (k *Keeper) message(asked Asked, token []byte) *tarnv1.RenewLeaseRequest {
@@ -162,12 +165,16 @@ func (k *Keeper) message(asked Asked, token []byte) *tarnv1.RenewLeaseRequest {
 // arm sends the new deadline to the guard and waits for its confirmation, which must precede any use
 // of the lease.
 func (k *Keeper) arm(ctx context.Context, shares []Share, until time.Duration) error {
-	if k.config.Guard == nil || len(shares) == 0 {
-		return nil
-	}
 	armed := make([]Armed, len(shares))
 	for i, s := range shares {
 		armed[i] = Armed{Target: s.Target, Deadline: until}
+	}
+	return k.guard(ctx, armed)
+}
+
+func (k *Keeper) guard(ctx context.Context, armed []Armed) error {
+	if k.config.Guard == nil || len(armed) == 0 {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, k.config.Margin)
 	defer cancel()

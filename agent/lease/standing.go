@@ -18,6 +18,9 @@ type Right struct {
 	Standing bool
 	// Ended is LeaseShare.ends_standing of the grant.
 	Ended uint64
+	Terms Terms `json:",omitzero"`
+	// Pledged is true if pledges have set Until.
+	Pledged bool `json:"-"`
 }
 
 // Right returns the last grant for a replica, unless it was revoked or voided by a pause. It also
@@ -26,28 +29,32 @@ func (k *Keeper) Right(replicaID string) (Right, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	g, ok := k.holder.grants[replicaID]
-	return g.right(), ok && (g.standing || g.sent >= k.holder.fresh)
+	return k.holder.right(g), ok && (g.standing || k.holder.until(g) > 0)
 }
 
-// Rights returns all standing rights. If leases is true, it also includes the leases that Right would
-// return.
+// Rights returns all standing rights, and without their Until those that pledges could extend. If leases is true, it
+// includes the leases that Right would return.
 func (k *Keeper) Rights(leases bool) (all []Right) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, g := range k.holder.grants {
-		if g.standing || leases && g.sent >= k.holder.fresh {
-			all = append(all, g.right())
+		r := k.holder.right(g)
+		if !leases {
+			r.Until = 0
+		}
+		if g.standing || len(g.terms.Copies) > 0 || r.Until > 0 {
+			all = append(all, r)
 		}
 	}
 	return all
 }
 
-func (g grant) right() Right {
-	return Right{Share: g.share, Until: g.until, Standing: g.standing, Ended: g.ended}
+func (h *Holder) right(g grant) Right {
+	return Right{Share: g.share, Until: h.until(g), Standing: g.standing, Ended: g.ended, Terms: g.terms, Pledged: g.pledged.until > g.until}
 }
 
-// Resume installs a right that the previous agent held. Call it before Run and Want, and only on the
-// boot on which the right was granted. For a lease, the guard must already have the deadline.
+// Resume installs a right that the previous agent held. Call it before Want, and unless it has Terms.AfterBoot, only on the
+// boot on which it was granted. For a lease, the guard must already have the deadline.
 func (k *Keeper) Resume(r Right) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -56,7 +63,13 @@ func (k *Keeper) Resume(r Right) {
 	if r.Standing {
 		r.Until = now
 	}
-	k.holder.grants[r.ReplicaID] = grant{share: r.Share, sent: now, until: r.Until, standing: r.Standing}
+	g := grant{share: r.Share, sent: now, until: r.Until, standing: r.Standing, terms: r.Terms}
+	if len(r.Terms.Copies) > 0 && !r.Standing { // without a grant, the copies are asked at once
+		g.sent, g.until, g.pledged = 0, 0, period{now, r.Until}
+		k.grace = r.Terms.Wait - r.Terms.Duration
+		k.holder.relied[r.Terms.List] = max(k.holder.relied[r.Terms.List], r.Until+k.grace)
+	}
+	k.holder.grants[r.ReplicaID] = g
 }
 
 // withoutStanding returns the granted shares that expire with the lease, leaving out standing rights.
@@ -87,12 +100,13 @@ func (k *Keeper) guardEnded(ctx context.Context) {
 	}
 }
 
-// EndStanding ends all standing rights. It is called when the control plane no longer accepts this
+// EndStanding ends all standing rights and the use of pledges. It is called when the control plane no longer accepts this
 // agent as the host.
 func (k *Keeper) EndStanding(ctx context.Context) {
 	k.mu.Lock()
-	for _, g := range k.holder.grants {
-		if g.standing {
+	for id, g := range k.holder.grants {
+		g.terms = Terms{}
+		if k.holder.grants[id] = g; g.standing {
 			k.holder.end(g)
 		}
 	}

@@ -34,10 +34,12 @@ type Seen struct {
 	RollCall uint64
 }
 
-// FeedConfig configures a Feed. Both fields are required.
+// FeedConfig configures a Feed. Client and Logger are required.
 type FeedConfig struct {
 	Client *Client
 	Logger *slog.Logger
+	// Pledge answers a question of a source host and its machine.
+	Pledge func(host, machine string, q Question) bool
 }
 
 // Feed keeps one long poll per source host, for all shares that are followed
@@ -164,7 +166,7 @@ func (f *Feed) claimIdleHosts() []string {
 // follow polls one host until it has no followers left or ctx ends.
 func (f *Feed) follow(ctx context.Context, host string) {
 	req := headsBody{MaxWait: maxPollWait.Milliseconds()}
-	failures := 0
+	failures, asked := 0, time.Time{}
 	for ctx.Err() == nil {
 		src, ok := f.followedSource(host)
 		if !ok {
@@ -173,15 +175,19 @@ func (f *Feed) follow(ctx context.Context, host string) {
 		begun := time.Now()
 		a, err := f.cfg.Client.poll(ctx, src, req)
 		if err != nil {
-			failures++
-			req.Boot = 0
+			if failures++; time.Since(asked) < time.Minute {
+				failures = min(failures, 2) // a source that restarts needs the next pledge soon
+			}
+			req.Boot, req.Pledges = 0, nil
 			f.cfg.Logger.Debug("poll heads", "host", host, "err", err)
 			_ = loop.Backoff(ctx, failures-1)
 			continue
 		}
-		failures = 0
+		if failures = 0; a.Ticket != nil {
+			asked = time.Now()
+		}
 		f.dispatch(host, a, begun, time.Now())
-		req.Boot, req.Since = a.Boot, a.Generation
+		req.Boot, req.Since, req.Pledges = a.Boot, a.Generation, f.pledge(host, a.Ticket)
 	}
 }
 

@@ -91,6 +91,8 @@ type Config struct {
 	Sent func(shareID, sourceReplicaID string, n int64)
 	// StallTimeout aborts a stream if the receiver accepts no data for this long. 0 means 10 minutes.
 	StallTimeout time.Duration
+	// Tickets go to the peers with the answers to their polls. Optional.
+	Tickets *Tickets
 	// Door accepts the connections of plain streams. If it is nil, every stream uses TLS.
 	Door *Door
 	// MaxStreams limits the number of concurrent streams; further requests wait. 0 means 64.
@@ -165,7 +167,11 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.notePoll(peer, begun)
-	a, ok := s.waitHeads(r.Context(), peer, req)
+	var tickets <-chan issued
+	if s.cfg.Tickets != nil && r.Header.Get(headerTicket) != "" {
+		tickets = s.cfg.Tickets.polled(peer, req.Pledges)
+	}
+	a, ok := s.waitHeads(r.Context(), peer, req, tickets)
 	if !ok {
 		s.notePoll(peer, time.Time{})
 		return
@@ -202,20 +208,26 @@ func (s *Server) Listens(peer string) bool {
 	return time.Since(s.polled[peer]) < 3*maxPollWait
 }
 
-// waitHeads blocks until the peer's heads change or the poll times out. ok is false if the peer
+// waitHeads blocks until the peer's heads change, it gets a ticket, or the poll times out. ok is false if the peer
 // disconnected.
-func (s *Server) waitHeads(ctx context.Context, peer string, req headsBody) (a headsAnswer, ok bool) {
-	timer := time.After(req.wait())
-	for {
+func (s *Server) waitHeads(ctx context.Context, peer string, req headsBody, tickets <-chan issued) (a headsAnswer, ok bool) {
+	var ticket *Ticket
+	select {
+	case next := <-tickets: // a busy board always has news
+		ticket = s.cfg.Tickets.leaves(peer, next)
+	default:
+	}
+	for timer, late := time.After(req.wait()), false; ; {
 		a, news, changed := s.cfg.Board.answer(peer, req, time.Now())
-		if news {
+		if a.Ticket = ticket; news || late || ticket != nil {
 			return a, true
 		}
 		select {
 		case <-changed:
+		case next := <-tickets:
+			ticket = s.cfg.Tickets.leaves(peer, next)
 		case <-timer:
-			a, _, _ = s.cfg.Board.answer(peer, req, time.Now())
-			return a, true
+			late = true
 		case <-ctx.Done():
 			return a, false
 		}

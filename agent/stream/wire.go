@@ -36,6 +36,8 @@ const (
 	headerProperties = "Tarn-Properties"
 	// headerRollCall announces the same for wireHead.RollCall.
 	headerRollCall = "Tarn-Roll-Call"
+	// headerTicket announces the same for headsAnswer.Ticket.
+	headerTicket = "Tarn-Ticket"
 	// headerUnfit carries an Unfit in a pull. Older sources reject unknown fields in the body.
 	headerUnfit = "Tarn-Unfit"
 	// headerUntil carries Request.Until, likewise.
@@ -130,6 +132,8 @@ type headsBody struct {
 	Boot    uint64 `json:"boot"`
 	Since   uint64 `json:"since"`
 	MaxWait int64  `json:"max_wait_ms"`
+	// Pledges answer the ticket of the previous poll.
+	Pledges *pledges `json:"pledges,omitempty"`
 }
 
 func (h headsBody) wait() time.Duration {
@@ -159,6 +163,7 @@ type headsAnswer struct {
 	// CommonAge in nanoseconds; -1 for none.
 	CommonAge int64      `json:"common_age_ns"`
 	Heads     []wireHead `json:"heads,omitempty"`
+	Ticket    *Ticket    `json:"ticket,omitempty"`
 }
 
 type wireHead struct {

@@ -7,6 +7,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // admitMachine refuses a registration from another machine than the host's last one, until that one
@@ -30,7 +31,7 @@ func (s *agentService) admitMachine(h *tarnv1.Host) (taken func(error), err erro
 	}
 	now, wait := time.Now(), s.Policy.Wait(v)
 	seen, heard := s.Soft.Host(h.GetId())
-	heard = heard && seen.SessionID == stored.GetSessionId() && now.Sub(seen.At) < wait
+	heard = heard && seen.SessionID == stored.GetSessionId() && now.Sub(seen.At) < wait || s.holdsPledges(v, h.GetId(), now)
 	settle, ok := s.Leases.Pass(h.GetId(), h.GetSessionId(), wait, now)
 	if ok && !heard {
 		s.Logger.Warn("a host's identity passes to another machine, or this one has been rebooted", "host", h.GetName(), "session", h.GetSessionId())
@@ -43,4 +44,14 @@ func (s *agentService) admitMachine(h *tarnv1.Host) (taken func(error), err erro
 	return nil, gate.Refused("host.machine",
 		"another machine is registered as host %s, and may have been at work less than %s ago. After a reboot this passes by itself; a clone needs an identity and a data directory of its own: tarn operator token create agent",
 		stored.GetName(), wait)
+}
+
+// holdsPledges reports whether a copy has pledged to a host, and the pledge has not ended.
+func (s *agentService) holdsPledges(v *raftfsm.View, hostID string, now time.Time) bool {
+	for r := range v.ReplicasOnHost(hostID) {
+		if share, _ := v.Share(r.GetShareId()); share.GetFencing().GetOwnerReplicaId() == r.GetId() && anyPledge(v, s.Soft, share, now, (*tarnv1.PledgeReport).GetRuns) {
+			return true
+		}
+	}
+	return false
 }

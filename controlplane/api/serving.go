@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -31,6 +32,9 @@ func Serving(policy reconcile.Policy, v *raftfsm.View, soft *observe.State, leas
 		o := reconcile.Owner{Now: now}
 		if r, ok := v.Replica(servingReplica(share, v, soft, now)); ok {
 			o.Replica, o.Heard, o.LeaseExpired = r, soft.Contact(r), leases.Expired(r.GetHostId(), wait, now)
+			if o.LeaseExpired || o.Heard.Host == nil || now.Sub(o.Heard.Host.At) > o.Heard.TTL {
+				o.Pledged = anyPledge(v, soft, share, now, (*tarnv1.PledgeReport).GetOwnerServes)
+			}
 			if h, known := v.Host(r.GetHostId()); known && detail {
 				o.Host = h.GetName()
 			}
@@ -51,4 +55,12 @@ func servingReplica(share *tarnv1.Share, v *raftfsm.View, soft *observe.State, n
 		}
 	}
 	return share.GetFencing().GetOwnerReplicaId()
+}
+
+// anyPledge reports whether the fresh report of one of a share's pledging replicas meets a condition.
+func anyPledge(v *raftfsm.View, soft *observe.State, share *tarnv1.Share, now time.Time, meets func(*tarnv1.PledgeReport) bool) bool {
+	pledged := v.Pledged(share)
+	return pledged.GetFencing().GetPledging() != nil && slices.ContainsFunc(v.ReplicasOfShare(pledged.GetId()), func(r *tarnv1.Replica) bool {
+		return meets(soft.FreshReport(r, now).GetPledge())
+	})
 }

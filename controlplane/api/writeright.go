@@ -63,7 +63,8 @@ func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share)
 	out.Proof = f.GetProof()
 	if leads {
 		out.State = c.writeState(v, owner, now)
-		if out.State == tarnv1.WriteState_WRITE_STATE_EXPIRED && raftfsm.MayStand(share) {
+		if out.State == tarnv1.WriteState_WRITE_STATE_EXPIRED &&
+			(raftfsm.MayStand(share) || raftfsm.Alone(v.Pledged(share)) || anyPledge(v, c.Soft, share, now, (*tarnv1.PledgeReport).GetRuns)) {
 			out.State = tarnv1.WriteState_WRITE_STATE_LEASED
 		}
 	}

@@ -111,6 +111,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 		RemovalCheck:     r.GetRemovalCheck(),
+		Pledge:           f.pledgeOrder(r),
 		Pins:             r.GetPins(),
 	}
 	f.fillProof(a, r)

@@ -37,6 +37,7 @@ func grant(view *raftfsm.View, wanted *tarnv1.LeaseShare) *tarnv1.LeaseShare {
 	if f.GetOnIsolation() == tarnv1.OnIsolation_ON_ISOLATION_ENDING {
 		out.EndsStanding = f.GetIsolationChanges()
 	}
+	addTerms(view, share, out)
 	return out
 }
 

@@ -97,6 +97,7 @@ func (t *tally) checkAll() {
 
 // tally collects the counts and problems of one ClusterStatus. Its check methods add to them.
 type tally struct {
+	withoutLeader []*tarnv1.Host // hosts that serve by pledges
 	Input
 	out *tarnv1.ClusterStatus
 	now time.Time

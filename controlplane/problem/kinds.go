@@ -42,6 +42,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED, critical, "TarnAutoFailoverBlocked", "TarnAutoFailoverBlocked"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED, critical, AnyAlert, "TarnNoPrimary"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_TWO_LIVES, critical, "TarnTwoLivesOfAHost", "TarnTwoLivesOfAHost"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_HOST_WITHOUT_LEADER, critical, "TarnHostWithoutLeader", "TarnHostWithoutLeader"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FENCE_FAILED, critical, "TarnFenceFailed", "TarnFenceFailed"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SOURCE_ROLLED_BACK, critical, "TarnPrimaryRolledBack", "TarnPrimaryRolledBack"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_DATA_DAMAGED, critical, AnyAlert, "Damaged data"},

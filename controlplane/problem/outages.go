@@ -30,6 +30,9 @@ type unserved map[string]*outage
 // checkServing counts a share that is not served, and adds its problem or adds it to its host's
 // outage.
 func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
+	if why.GetByPledges() {
+		t.addHostWithoutLeader(s)
+	}
 	if why.GetState() != tarnv1.ServingState_SERVING_STATE_NOT_SERVED || s.GetIsSoftDeleted() {
 		return
 	}
@@ -60,6 +63,19 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 		f.code, f.command = t.lastReport(owner).GetError().GetCode(), t.remedyFor(owner, f.command)
 		t.addProblem(f, "%s is not served%s: %s. See `tarn share show %s`.", t.shareText(s), outageDuration(why), ended(why.GetReason()), t.shareRef(s))
 	}
+}
+
+// addHostWithoutLeader adds one problem for the host of shares that are served by pledges.
+func (t *tally) addHostWithoutLeader(s *tarnv1.Share) {
+	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
+	host, _ := t.View.Host(owner.GetHostId())
+	if !t.Who.IsOperator() || slices.Contains(t.withoutLeader, host) {
+		return
+	}
+	t.withoutLeader = append(t.withoutLeader, host)
+	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_WITHOUT_LEADER, about: aboutHost(host), command: "tarn runbook TarnHostWithoutLeader"},
+		"host %s does not reach the leader, but serves shares with the pledges of their copies. They do not fail over by themselves, and changes wait. "+
+			"Repair its network. If its clients are cut off too, run `tarn host failover %[1]s`.", host.GetName())
 }
 
 func (t *tally) addOutage(owner *tarnv1.Replica, s *tarnv1.Share, why *tarnv1.Serving) {
@@ -119,7 +135,7 @@ func (o *outage) cause() string {
 		return "has been without the pool" + cmp.Or(outageDuration(o.why), " for some time")
 	case cause == tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE:
 		return "has had no lease" + outageDuration(o.why)
-	case raftfsm.MayStand(o.first):
+	case raftfsm.MayStand(o.first) || raftfsm.Alone(o.first):
 		return "has not answered" + outageDuration(o.why) + ". If it is only cut off, it serves the clients that reach it"
 	}
 	return "has not answered" + outageDuration(o.why)

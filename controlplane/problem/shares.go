@@ -15,7 +15,7 @@ import (
 // checkShare counts a share, and finds the problems in its stored record.
 func (t *tally) checkShare(s *tarnv1.Share) {
 	t.out.Shares++
-	if raftfsm.MayStand(s) || raftfsm.IsBackup(s) {
+	if raftfsm.MayStand(s) || raftfsm.IsBackup(s) || len(t.View.Pledged(s).GetFencing().GetPledging().GetReplicaIds()) > 0 {
 		t.out.SharesServedInIsolation++
 	}
 	t.checkSecondConsent(s)

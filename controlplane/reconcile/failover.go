@@ -61,7 +61,7 @@ func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 		return failoverChoice{}
 	case r.ownerPoolStaysLost(s):
 		return r.chooseAfterPoolLoss(s, owner)
-	case !r.silent(owner.GetHostId()) || r.arriving(owner):
+	case !r.silent(owner.GetHostId()) || r.arriving(owner) || r.copiesHearOwner(s):
 		return failoverChoice{}
 	}
 	return r.chooseAfterHostLoss(s)
@@ -162,6 +162,7 @@ func (r *round) behindAtContact(s *shareFacts, rep *tarnv1.Replica) (time.Durati
 	if seen := r.obs.Hosts[owner.GetHostId()]; seen != nil {
 		contact = seen.At
 	}
+	contact = r.lastContact(s, rep, contact)
 	if since, lost := r.poolLost(owner); lost {
 		contact = since
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // flaws is a set of reasons against a replica as the next active one. A lower bit is a graver reason.
-type flaws uint32
+type flaws uint64
 
 const (
 	flawActive flaws = 1 << iota
@@ -40,6 +40,7 @@ const (
 	flawLacksSnapshot
 	flawNotReady
 	flawLocal
+	flawUnbound
 	flawEvacuated
 	flawBehind
 	flawEndsAddress
@@ -62,7 +63,7 @@ const (
 func (f flaws) gravest() flaws { return f & -f }
 
 // weight orders sets by their gravest difference.
-func (f flaws) weight() uint32 { return bits.Reverse32(uint32(f)) }
+func (f flaws) weight() uint64 { return bits.Reverse64(uint64(f)) }
 
 // when returns f if a condition holds, and otherwise the empty set.
 func (f flaws) when(holds bool) flaws {
@@ -140,6 +141,7 @@ func (r *round) copyFlaws(s *shareFacts, rep *tarnv1.Replica) flaws {
 	report, rpo := s.report(rep.GetId()), assignment.RPO(s.Share)
 	lag, known := r.obs.Lag(s.heard(rep.GetId()))
 	all := flawSuspect.when(r.view.Suspect(rep)) |
+		flawUnbound.when(!r.view.Bound(s.Share, rep) && (r.stonith(s.replica(s.owner()).GetHostId()) == nil || r.ownerPoolLost(s))) |
 		flawBehind.when(rep.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || !known || lag > rpo+syncHysteresis(rpo))
 	if report == nil {
 		return all

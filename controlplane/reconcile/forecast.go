@@ -73,7 +73,12 @@ func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
 	out.Host, _ = r.view.Host(host)
 	out.SilentFor, out.Silent = r.hostSilence(host)
 	if out.Silent {
-		out.TakeoverIn, out.Missing = r.takeoverEstimate(host, r.leaseEnds(s))
+		out.TakeoverIn, out.Missing = r.takeoverEstimate(host, r.leaseEnds(s) && r.view.Bound(s.Share, target))
+		sign := r.obs.Now.Add(-out.SilentFor)
+		out.SilentFor = r.obs.Now.Sub(r.lastContact(s, target, sign))
+		if r.copiesHearOwner(s) {
+			out.TakeoverIn = r.policy.Wait(r.view) + takeoverOverhead
+		}
 	} else if since, lost := r.poolLost(owner); lost {
 		out.Silent, out.PoolLost, out.SilentFor = true, true, r.obs.Now.Sub(since)
 		out.TakeoverIn, out.Missing = r.poolTakeoverEstimate(host)

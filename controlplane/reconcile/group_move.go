@@ -117,7 +117,7 @@ func (r *round) leftBehindHaveStopped(group *shareFacts) bool {
 	r.fenced = append(r.fenced, group.fencing)
 	wait := r.policy.Wait(r.view)
 	return group.fencing.GetProof() != tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK ||
-		r.obs.LeaseExpired(group.replica(group.owner()).GetHostId(), wait) || r.obs.ShareLeaseExpired(group.fencing, wait)
+		r.onlyLeaderRenews(group) && (r.obs.LeaseExpired(group.replica(group.owner()).GetHostId(), wait) || r.obs.ShareLeaseExpired(group.fencing, wait))
 }
 
 // activateGroup returns the command that gives all members to the new owner. left names those that stay behind.

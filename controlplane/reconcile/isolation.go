@@ -61,7 +61,7 @@ func (r *round) leaseEnds(s *shareFacts) bool {
 	owner, _ := r.view.Replica(s.owner())
 	host, _ := r.view.Host(owner.GetHostId())
 	unknown := host.GetCapabilities()[standingCapability] == "true" && slices.Contains(s.fencing.GetUnheardReplicaIds(), s.owner())
-	return !raftfsm.MayStand(s.Share) && !unknown && enforced(r.fenceClass(owner.GetHostId()))
+	return !raftfsm.MayStand(s.Share) && !unknown && r.targetBound(s) && enforced(r.fenceClass(owner.GetHostId()))
 }
 
 // passForeignEpoch handles a reported epoch that this log does not know although it was never

@@ -39,11 +39,11 @@ var (
 	// forHostFailover is a person's failover of a host or a zone.
 	forHostFailover = purpose{
 		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot,
-		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnreachable | maintenance,
+		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnreachable | flawUnbound | maintenance,
 	}
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
-			flawUnreachable | flawLacksSnapshot,
+			flawUnreachable | flawLacksSnapshot | flawUnbound,
 		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.
@@ -63,7 +63,7 @@ func (p purpose) compare(a, b flaws) int {
 
 // penalty returns the time by which a copy has to be newer than a flawless one to be preferred in a failover.
 func (p purpose) penalty(s *shareFacts, f flaws) (d time.Duration) {
-	const slight = flawHostLate | flawStorageHangs | flawUnreachable | maintenance
+	const slight = flawHostLate | flawStorageHangs | flawUnreachable | flawUnbound | maintenance
 	if f&p.avoids&^slight != 0 {
 		d = time.Hour
 	}

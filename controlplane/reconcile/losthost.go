@@ -109,7 +109,8 @@ func (r *round) foreseeHost(hostID string) (out LostHost) {
 		}
 		s := r.facts(share)
 		if leasesEnd = leasesEnd && r.leaseEnds(s); !raftfsm.IsMember(share) {
-			out.Shares = append(out.Shares, r.chooseTarget(s))
+			choice := r.chooseTarget(s)
+			out.Shares, leasesEnd = append(out.Shares, choice), leasesEnd && (choice.Target == nil || r.view.Bound(share, choice.Target))
 		}
 	}
 	out.TakeoverIn, out.Missing = r.takeoverEstimate(hostID, leasesEnd)

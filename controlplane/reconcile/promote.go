@@ -58,7 +58,7 @@ func (r *round) stepPlanned(s *shareFacts) {
 		}
 	case f.GetConsent() == nil && r.revocable(s) && r.ownerDown(s):
 		r.cancelOwnerGone(s, f.GetOpId(), f.GetTargetReplicaId())
-	case r.ownerPoolLost(s) && raftfsm.MayStand(s.Share) && r.revocable(s): // a standing right cannot end during a promotion
+	case r.ownerPoolLost(s) && (raftfsm.MayStand(s.Share) || !r.targetBound(s)) && r.revocable(s): // a standing right cannot end during a promotion
 		r.cancelStopped(s, "the active replica's pool is lost", adviceOnLoss)
 	case r.awaitsAttestation(s):
 		r.reportWaiting(s, "The promotion waits for "+r.plannedWaitsFor(s).Text+".")
@@ -280,7 +280,7 @@ func (r *round) loss(s *shareFacts, proof tarnv1.FencingProof) *tarnv1.LossRepor
 	l.KeptAge = durationpb.New(r.keptAge(s, l.GetKeptCreatedAt()))
 	if owner := s.heard(s.owner()); owner != nil {
 		l.LastKnownDirtyBytes = owner.Report.GetDirtyBytes()
-		l.LastContact = timestamppb.New(owner.At)
+		l.LastContact = timestamppb.New(r.lastContact(s, s.replica(f.GetTargetReplicaId()), owner.At))
 		if since, lost := r.obs.Hosts[owner.HostID].PoolLost(s.ownerPool()); lost {
 			l.LastContact = timestamppb.New(since)
 		}
@@ -322,12 +322,16 @@ func (s *shareFacts) replicated(snap *snapshotFacts) bool {
 	return false
 }
 
-// keptAge returns an upper bound for the target's lag when the failover began: from its measured lag,
-// or else from the age of its newest snapshot.
+// keptAge returns an upper bound for the target's lag when the failover began, or at its last pledge if that was later:
+// from its measured lag, or else from the age of its newest snapshot.
 func (r *round) keptAge(s *shareFacts, keptAt *timestamppb.Timestamp) time.Duration {
 	started := s.fencing.GetStartedAt().AsTime()
+	pledged := r.lastPledge(s, s.replica(s.fencing.GetTargetReplicaId()))
 	if lag, known := r.obs.BehindSince(s.heard(s.fencing.GetTargetReplicaId()), s.firstOwnedEpoch()); known {
-		return max(0, lag-r.obs.Running(s.fencing.GetOpId(), started, r.now))
+		return max(0, lag-min(r.obs.Running(s.fencing.GetOpId(), started, r.now), r.obs.Now.Sub(pledged)))
+	}
+	if pledged.After(started) {
+		started = pledged
 	}
 	if keptAt == nil {
 		return max(0, started.Sub(s.GetCreatedAt().AsTime()))

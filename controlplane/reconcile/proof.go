@@ -80,15 +80,15 @@ func (r *round) proof(s *shareFacts) (tarnv1.FencingProof, string) {
 		return unproved, ""
 	}
 	host := owner.GetHostId()
-	if r.leaseEnds(s) && r.leaseProves(host) && (r.obs.LeaseExpired(host, r.policy.Wait(r.view)) || r.shareLeaseExpired(s)) {
+	if r.leaseEnds(s) && r.leaseProves(host) && r.pledgesEnded(s) && (r.obs.LeaseExpired(host, r.policy.Wait(r.view)) || r.shareLeaseExpired(s)) {
 		return tarnv1.FencingProof_FENCING_PROOF_LEASE_EXPIRED,
 			fmt.Sprintf("%s since the last possible grant to host %s, which enforces expiry by %s", r.policy.Wait(r.view), host, className(r.fenceClass(host)))
 	}
 	if off := r.obs.Stonith[f.GetOpId()]; off.Proof != "" {
 		return tarnv1.FencingProof_FENCING_PROOF_STONITH, off.Proof
 	}
-	// An attestation that the host is off does not count while the host reports.
-	if word := f.GetAttestation(); word != "" && !f.GetAutomatic() && !r.obs.Heard(host) {
+	// An attestation that the host is off does not count while the leader or a copy hears it.
+	if word := f.GetAttestation(); word != "" && !f.GetAutomatic() && !r.obs.Heard(host) && (f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED || !r.copiesHearOwner(s)) {
 		return tarnv1.FencingProof_FENCING_PROOF_OPERATOR_ATTESTED, word
 	}
 	return unproved, ""
@@ -203,7 +203,7 @@ func (r *round) stonithTarget(s *shareFacts) (hostID string, rule int, due bool)
 	if _, tried := r.obs.Stonith[s.fencing.GetOpId()]; tried {
 		return "", 0, false
 	}
-	if proof, _ := r.proof(s); proof != unproved {
+	if proof, _ := r.proof(s); proof != unproved || r.leaseEnds(s) && r.leaseProves(owner.GetHostId()) {
 		return "", 0, false
 	}
 	if r.objection(s, r.loss(s, tarnv1.FencingProof_FENCING_PROOF_STONITH)) != "" {

@@ -272,7 +272,7 @@ func (r *round) staysInSync(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.R
 func (r *round) entersInSync(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
 	lag, known := r.obs.Lag(s.heard(rep.GetId()))
 	return known && report.GetLag() != nil && lag <= assignment.RPO(s.Share) &&
-		report.GetReady() && report.GetHeadGuid() != 0 &&
+		report.GetReady() && report.GetHeadGuid() != 0 && (raftfsm.IsMember(s.Share) || r.view.Bound(s.Share, rep)) &&
 		report.GetObservedRole() == tarnv1.Role_ROLE_SECONDARY && report.GetObservedEpoch() == s.fencing.GetEpoch() &&
 		report.GetResyncGeneration() >= rep.GetResyncGeneration() && s.holdsAll(rep, report, false)
 }

@@ -230,6 +230,7 @@ func (r *round) share(share *tarnv1.Share) {
 	r.settleRestored(s)
 	r.endRecovery(s)
 	r.updateIsolation(s)
+	r.updatePledging(s)
 	r.failover(s)
 	r.stepPromotion(s)
 	r.stepMirror(s)

@@ -22,6 +22,8 @@ type Owner struct {
 	Now   time.Time
 	// LeaseExpired is true if the host can hold no lease any more.
 	LeaseExpired bool
+	// Pledged is true if a copy hears from the host that it serves the share.
+	Pledged bool
 	// Waits is the result of WaitingFor, set if writes to the share are blocked.
 	Waits Wait
 }
@@ -72,7 +74,10 @@ func (o Owner) serving(share *tarnv1.Share) *tarnv1.Serving {
 	}
 	heard := o.servingByContact()
 	if heard.GetState() == notServed {
-		if raftfsm.MayStand(share) {
+		if o.Pledged {
+			return &tarnv1.Serving{State: served, ByPledges: true}
+		}
+		if raftfsm.MayStand(share) || raftfsm.Alone(share) {
 			heard.Reason += " (if it is only cut off, it serves the clients that reach it)"
 		}
 		return heard

@@ -22,6 +22,8 @@ route:
       group_by: [severity, zone]
 
 inhibit_rules:
+  - source_matchers: ['alertname="TarnNoLeader"']
+    target_matchers: ['alertname="TarnHostWithoutLeader"']
   - source_matchers: ['alertname="TarnZoneDown"']
     target_matchers: ['alertname="TarnHostDown"']
     equal: [zone]

@@ -214,6 +214,16 @@ groups:
           runbook: tarn runbook TarnFenceDegraded
           summary: The end of leases is enforced less well than configured on {{ $labels.host }}
           description: "`tarn host show {{ $labels.host }}` says what is wrong: a watchdog, packet filter or helper is out of order. With class none a lost host is not failed over from."
+      - alert: TarnHostWithoutLeader
+        expr: >-
+          sum by (instance) (tarn_active_shares{right="none"})
+          and on (instance) tarn_without_leader_seconds > 60
+          and on (instance) tarn_active_shares{right=~"pledges|none"} > 0
+        labels: {severity: critical}
+        annotations:
+          runbook: tarn runbook TarnHostWithoutLeader
+          summary: '{{ $labels.instance }} reaches no leader, and has stopped {{ $value }} of its shares'
+          description: "The others are served while their copies answer. `tarn status` on the host lists them, and says when its certificate ends."
       - alert: TarnFenceFailed
         # A fence mostly fails while its host is cut off from the leader, so the agent's own counter comes first.
         expr: >-

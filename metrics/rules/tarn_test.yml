@@ -604,3 +604,23 @@ tests:
               runbook: tarn runbook TarnFilesOutvoted
               summary: A heal has taken files out of a writable share
               description: "They may have the only copy of some writes. `tarn check` says where they are."
+  - name: hosts without a leader
+    interval: 1m
+    input_series:
+      - {series: 'tarn_without_leader_seconds{instance="h1"}', values: '0 30 90 150 0'}
+      - {series: 'tarn_active_shares{instance="h1",right="pledges"}', values: '0 2 2 2 0'}
+      - {series: 'tarn_active_shares{instance="h1",right="none"}', values: '0x4'}
+      - {series: 'tarn_without_leader_seconds{instance="h2"}', values: '0 30 90 150 0'}
+      - {series: 'tarn_active_shares{instance="h2",right="standing"}', values: '2x4'}
+      - {series: 'tarn_active_shares{instance="h2",right="none"}', values: '0x4'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: TarnHostWithoutLeader}
+      - eval_time: 3m
+        alertname: TarnHostWithoutLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: h1}
+            exp_annotations:
+              runbook: tarn runbook TarnHostWithoutLeader
+              summary: h1 reaches no leader, and has stopped 0 of its shares
+              description: "The others are served while their copies answer. `tarn status` on the host lists them, and says when its certificate ends."
+      - {eval_time: 4m, alertname: TarnHostWithoutLeader}

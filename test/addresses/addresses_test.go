@@ -194,6 +194,7 @@ func TestFormerClientsAreReset(t *testing.T) {
 func TestNoAddressBeforeALease(t *testing.T) {
 	s := served(t, "embedded")
 	s.must(s.Kill(t.Context(), "control1"))
+	s.powerOff("agent2") // these hosts keep their boot ids, so its pledge would renew the lease
 	s.powerOff("agent1")
 	s.must(s.Start("agent1"))
 	s.eventually(func() error { return s.try("", "grep 'does not take the registration' "+s.LogFile("agent1")) })

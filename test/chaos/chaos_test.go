@@ -173,6 +173,9 @@ func (r *run) schedule(n int) {
 	}
 	all.Wait()
 	broke := time.Since(begun)
+	if sparesHosts(steps) {
+		r.checkServed(begun, time.Now())
+	}
 	if err := r.mend(); err != nil {
 		r.t.Fatal(err)
 	}

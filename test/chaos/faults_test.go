@@ -24,6 +24,10 @@ type directed struct {
 	steps []step
 	// silenced: the first share's owner may confirm nothing once its lease must have ended.
 	silenced bool
+	// served: every share takes writes all the time, since its owner reaches the leader or all copies.
+	served bool
+	// moved: another replica of the first share takes writes before the fault ends.
+	moved bool
 	// steady: no share changes its owner.
 	steady bool
 	// first happens before the steps, and may do anything.
@@ -37,6 +41,8 @@ func directedFaults() []directed {
 	}
 	cutPair := at("cut-pair", "owner0", 0, 5)
 	cutPair.other = "copy0"
+	oneWay := at("cut-pair-one-way", "copy0", 0, 7)
+	oneWay.other = "owner0"
 	return []directed{
 		{name: "agent-killed", steps: []step{at("kill", "owner0", 0, 6), at("failover", "copy0", 0.5, 0)}, silenced: true},
 		{name: "agent-stopped", steps: []step{at("stop", "owner0", 0, 8), at("failover", "copy0", 0.5, 0)}, silenced: true},
@@ -45,11 +51,15 @@ func directedFaults() []directed {
 		{name: "host-rebooted-without-network", steps: []step{
 			at("reboot", "owner0", 0, 2), at("isolate", "owner0", 0, 7), at("failover", "copy0", 0.5, 0)}, silenced: true},
 		{name: "minority-of-control-cut-off", steps: []step{at("isolate", "leader", 0, 5), at("snapshot", "owner1", 3, 0)}, steady: true},
-		{name: "no-majority-of-control", steps: []step{at("no-majority", "", 0, 7)}, silenced: true, steady: true},
-		{name: "owner-cut-from-control", steps: []step{at("cut-from-control", "owner0", 0, 8), at("failover", "copy0", 0.5, 0)}, silenced: true},
-		{name: "replies-to-owner-dropped", steps: []step{at("cut-replies-of-control", "owner0", 0, 6)}, silenced: true, steady: true},
+		{name: "no-majority-of-control", steps: []step{at("no-majority", "", 0, 7)}, served: true, steady: true},
+		{name: "long-outage-of-control", steps: []step{at("kill-all-control", "", 0, 30)}, served: true, steady: true},
+		{name: "control-frozen", steps: []step{at("stop", "control1", 0, 12), at("stop", "control2", 0, 12), at("stop", "control3", 0, 12)}, served: true, steady: true},
+		{name: "no-majority-and-one-way-cut", steps: []step{at("no-majority", "", 0, 7), oneWay}, silenced: true, steady: true},
+		{name: "owner-cut-from-everything", steps: []step{at("isolate-out", "owner0", 0, 8), at("failover", "copy0", 0.5, 0)}, silenced: true},
+		{name: "owner-cut-from-control", steps: []step{at("cut-from-control", "owner0", 0, 16), at("failover", "copy0", 0.5, 0)}, moved: true},
+		{name: "replies-to-owner-dropped", steps: []step{at("cut-replies-of-control", "owner0", 0, 6)}, served: true, steady: true},
 		{name: "leader-hears-nobody", steps: []step{at("isolate-in", "leader", 0, 6)}, steady: true},
-		{name: "source-and-target-cut", steps: []step{cutPair}, steady: true},
+		{name: "source-and-target-cut", steps: []step{cutPair}, served: true, steady: true},
 		{name: "two-promotions-at-once", steps: []step{at("promote-two", "", 0, 0), at("promote-again", "copy2", 0, 0)}},
 		{name: "pool-of-copy-full", steps: []step{at("full-pool", "copy0", 0, 5)}, steady: true},
 		{name: "pool-of-owner-full", steps: []step{at("full-pool", "owner0", 0, 5), at("snapshot", "owner0", 1, 0)}, steady: true},
@@ -110,6 +120,12 @@ func (r *run) direct(d directed) {
 		if err := r.silence(owner.GetId(), r.since.Add(leaseTime+time.Second), r.until); err != nil {
 			r.t.Error(err)
 		}
+	}
+	if d.served {
+		r.checkServed(r.since, time.Now())
+	}
+	if next, _ := r.seen.owner(r.shares[0]); d.moved && (next.GetId() == owner.GetId() || r.silence(next.GetId(), r.since, r.until) == nil) {
+		r.t.Error("no other replica took writes during the fault")
 	}
 	if now := r.epochs(); d.steady && now != epochs {
 		r.t.Errorf("owners changed: epochs were%s, are%s", epochs, now)

@@ -119,8 +119,7 @@ func (m *machine) deaths() {
 }
 
 // noLease lets the control plane be away while something happens to the agent: the last
-// write is taken before the lease that came last can have ended. Its share stays refused
-// until there is a control plane again.
+// write is taken before the lease that came last can have ended.
 func (m *machine) noLease(n string, happens func()) {
 	m.t.Helper()
 	m.until("the share takes writes", func() bool { return m.writes(n) })

@@ -55,7 +55,14 @@ func (c *checkCmd) Run(ctx context.Context, a *app) error {
 		_, err := fmt.Fprintln(a.stdout, "tarn", a.Version)
 		return err
 	}
-	s, err := c.fetchStatus(ctx, a)
+	var s *tarnv1.ClusterStatus
+	view, err := a.unlessLeaderless(ctx, func(ctx context.Context) (err error) {
+		s, err = c.fetchStatus(ctx, a)
+		return err
+	})
+	if view != nil && (err != nil || s.GetLeaderId() == "") {
+		s, err = addHostView(a.anyStatus(ctx), view), nil
+	}
 	if err != nil {
 		return a.reportUnknown(err)
 	}

@@ -53,8 +53,11 @@ type listedCopy struct {
 	text string
 }
 
-func (c *listCmd) Run(ctx context.Context, a *app, api *client.Client) error {
-	return a.repeat(ctx, c.watchFlags, func(ctx context.Context, w io.Writer) error {
+func (c *listCmd) Run(ctx context.Context, a *app) error {
+	if a.leaderless() != nil {
+		a.staleAfter = nodePatience
+	}
+	return a.repeat(ctx, c.watchFlags, a.withHostView(func(ctx context.Context, w io.Writer, api *client.Client) error {
 		req := &tarnv1.ListSharesRequest{Consistency: c.consistency(), AllProjects: c.All, Sort: "name"}
 		shares, err := collect(ctx, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.Share, string, error) {
 			req.Limit, req.PageToken = limit, token
@@ -69,7 +72,7 @@ func (c *listCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 			return err
 		}
 		return a.printShares(w, rows)
-	})
+	}))
 }
 
 // replicas returns all pages of a list of replicas.

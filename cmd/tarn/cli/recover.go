@@ -203,7 +203,7 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 	return plan, err
 }
 
-const givenUpWarning = "Their other replicas are given up: make sure that the hosts which are down stay off."
+const givenUpWarning = "Their other replicas are given up: make sure that the hosts which are down stay off. One that is only cut off may still serve them."
 
 // begin asks for confirmation, hands the trees over if root runs the command on their new host, and starts the recovery.
 func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {

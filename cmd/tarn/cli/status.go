@@ -20,8 +20,8 @@ type statusCmd struct {
 	Stale bool `help:"Let any node answer, even if there is no leader."`
 }
 
-func (c *statusCmd) Run(ctx context.Context, a *app, api *client.Client) error {
-	return a.repeat(ctx, c.watchFlags, func(ctx context.Context, w io.Writer) error {
+func (c *statusCmd) Run(ctx context.Context, a *app) error {
+	return a.repeat(ctx, c.watchFlags, a.withHostView(func(ctx context.Context, w io.Writer, api *client.Client) error {
 		s, err := c.fetchStatus(ctx, api)
 		if err != nil {
 			return err
@@ -30,7 +30,7 @@ func (c *statusCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 			return a.PrintMachine(w, s)
 		}
 		return printStatus(ctx, a, w, s)
-	})
+	}))
 }
 
 // fetchStatus returns the cluster's status. If no leader answers in time and a node reports that its
@@ -94,9 +94,9 @@ func quorumLines(s *tarnv1.ClusterStatus) []string {
 	var lines []string
 	switch n := len(voters); {
 	case n >= 3:
-		return []string{fmt.Sprintf("shares are served while %d of the %d control-plane nodes run; failover can be automatic (tarn:auto_failover)", n/2+1, n)}
+		return []string{fmt.Sprintf("a share is served while %d of the %d control-plane nodes run, or all its copies; failover can be automatic (tarn:auto_failover)", n/2+1, n)}
 	case s.GetThirdVote():
-		return []string{"if " + this + " stops, active replicas stop serving within seconds; three control-plane nodes prevent that, and so does tarn:on_isolation=serve"}
+		return []string{"if " + this + " stops, nothing can be changed, and a share is served only while all its copies run; three control-plane nodes prevent that"}
 	case n == 2 && other != nil:
 		const dies = "if %s dies, %s goes on serving its own shares, and takes over the others on `tarn takeover --%[1]s-is-off`"
 		lines = []string{fmt.Sprintf(dies, this, other.GetName()), fmt.Sprintf(dies, other.GetName(), this)}

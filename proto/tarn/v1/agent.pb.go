@@ -766,7 +766,9 @@ type Assignment struct {
 	RemovalCheck *RemovalCheck `protobuf:"bytes,481,opt,name=removal_check,json=removalCheck,proto3" json:"removal_check,omitempty"`
 	Pins         []*Pin        `protobuf:"bytes,482,rep,name=pins,proto3" json:"pins,omitempty"`
 	// Set while the replica takes the place of an active one that is drained.
-	Inheritance   *Inheritance `protobuf:"bytes,483,opt,name=inheritance,proto3" json:"inheritance,omitempty"`
+	Inheritance *Inheritance `protobuf:"bytes,483,opt,name=inheritance,proto3" json:"inheritance,omitempty"`
+	// Set if the share has Fencing.pledging.
+	Pledge        *PledgeOrder `protobuf:"bytes,484,opt,name=pledge,proto3" json:"pledge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1217,6 +1219,13 @@ func (x *Assignment) GetPins() []*Pin {
 func (x *Assignment) GetInheritance() *Inheritance {
 	if x != nil {
 		return x.Inheritance
+	}
+	return nil
+}
+
+func (x *Assignment) GetPledge() *PledgeOrder {
+	if x != nil {
+		return x.Pledge
 	}
 	return nil
 }
@@ -3634,6 +3643,7 @@ type ReplicaReport struct {
 	OutsideHours bool `protobuf:"varint,460,opt,name=outside_hours,json=outsideHours,proto3" json:"outside_hours,omitempty"`
 	// Set if the assignment has list_states, and the dataset could be read.
 	SnapshotList  *SnapshotList `protobuf:"bytes,480,opt,name=snapshot_list,json=snapshotList,proto3" json:"snapshot_list,omitempty"`
+	Pledge        *PledgeReport `protobuf:"bytes,490,opt,name=pledge,proto3" json:"pledge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3986,6 +3996,13 @@ func (x *ReplicaReport) GetOutsideHours() bool {
 func (x *ReplicaReport) GetSnapshotList() *SnapshotList {
 	if x != nil {
 		return x.SnapshotList
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetPledge() *PledgeReport {
+	if x != nil {
+		return x.Pledge
 	}
 	return nil
 }
@@ -4877,7 +4894,9 @@ type LeaseShare struct {
 	// the right has ended.
 	Standing bool `protobuf:"varint,240,opt,name=standing,proto3" json:"standing,omitempty"`
 	// In a grant: Fencing.isolation_changes, while on_isolation is ENDING.
-	EndsStanding  uint64 `protobuf:"varint,241,opt,name=ends_standing,json=endsStanding,proto3" json:"ends_standing,omitempty"`
+	EndsStanding uint64 `protobuf:"varint,241,opt,name=ends_standing,json=endsStanding,proto3" json:"ends_standing,omitempty"`
+	// In a grant: how the right may go on without the leader.
+	Terms         *PledgeTerms `protobuf:"bytes,480,opt,name=terms,proto3" json:"terms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4945,6 +4964,13 @@ func (x *LeaseShare) GetEndsStanding() uint64 {
 		return x.EndsStanding
 	}
 	return 0
+}
+
+func (x *LeaseShare) GetTerms() *PledgeTerms {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
 }
 
 type RenewLeaseResponse struct {
@@ -5657,6 +5683,223 @@ func (x *StoredCopy) GetDivergentAt() *timestamppb.Timestamp {
 	return nil
 }
 
+// PledgeTerms are Fencing.pledging as the owner needs it.
+type PledgeTerms struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The owner's replica for which pledges are given. In a group, that of the group's share.
+	ReplicaId string `protobuf:"bytes,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// The copies that all have to pledge, without their addresses.
+	Copies []*Source `protobuf:"bytes,3,rep,name=copies,proto3" json:"copies,omitempty"`
+	// The standing right outlasts a reboot.
+	AfterBoot     bool `protobuf:"varint,4,opt,name=after_boot,json=afterBoot,proto3" json:"after_boot,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PledgeTerms) Reset() {
+	*x = PledgeTerms{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PledgeTerms) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PledgeTerms) ProtoMessage() {}
+
+func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PledgeTerms.ProtoReflect.Descriptor instead.
+func (*PledgeTerms) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *PledgeTerms) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *PledgeTerms) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *PledgeTerms) GetCopies() []*Source {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *PledgeTerms) GetAfterBoot() bool {
+	if x != nil {
+		return x.AfterBoot
+	}
+	return false
+}
+
+// PledgeOrder is Fencing.pledging as an assignment needs it.
+type PledgeOrder struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	Wait    *durationpb.Duration   `protobuf:"bytes,2,opt,name=wait,proto3" json:"wait,omitempty"`
+	// Host.machine of the owner's host. No other machine gets a pledge.
+	OwnerMachine  string `protobuf:"bytes,3,opt,name=owner_machine,json=ownerMachine,proto3" json:"owner_machine,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PledgeOrder) Reset() {
+	*x = PledgeOrder{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PledgeOrder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PledgeOrder) ProtoMessage() {}
+
+func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PledgeOrder.ProtoReflect.Descriptor instead.
+func (*PledgeOrder) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *PledgeOrder) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *PledgeOrder) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *PledgeOrder) GetOwnerMachine() string {
+	if x != nil {
+		return x.OwnerMachine
+	}
+	return ""
+}
+
+// PledgeReport says which pledges a replica's host relies on, and which it has given.
+type PledgeReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Of an owner: each PledgeTerms.version under which a right still runs or is saved.
+	Versions []string `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
+	// Of a copy: the time since its last pledge, or else since the start of its agent. Unset once the pledge has ended and
+	// the copy has newer data.
+	Ago *durationpb.Duration `protobuf:"bytes,2,opt,name=ago,proto3" json:"ago,omitempty"`
+	// The last pledge has not ended.
+	Runs bool `protobuf:"varint,3,opt,name=runs,proto3" json:"runs,omitempty"`
+	// With runs: the owner served the share when it asked.
+	OwnerServes bool `protobuf:"varint,4,opt,name=owner_serves,json=ownerServes,proto3" json:"owner_serves,omitempty"`
+	// With seal_ack: all pledges have ended, also those of earlier agents.
+	Ended         bool `protobuf:"varint,5,opt,name=ended,proto3" json:"ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PledgeReport) Reset() {
+	*x = PledgeReport{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PledgeReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PledgeReport) ProtoMessage() {}
+
+func (x *PledgeReport) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PledgeReport.ProtoReflect.Descriptor instead.
+func (*PledgeReport) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *PledgeReport) GetVersions() []string {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+func (x *PledgeReport) GetAgo() *durationpb.Duration {
+	if x != nil {
+		return x.Ago
+	}
+	return nil
+}
+
+func (x *PledgeReport) GetRuns() bool {
+	if x != nil {
+		return x.Runs
+	}
+	return false
+}
+
+func (x *PledgeReport) GetOwnerServes() bool {
+	if x != nil {
+		return x.OwnerServes
+	}
+	return false
+}
+
+func (x *PledgeReport) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
@@ -5696,7 +5939,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xa2\x12\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xd1\x12\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -5769,7 +6012,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"list_round\x18\xe0\x03 \x01(\x06R\tlistRound\x12;\n" +
 	"\rremoval_check\x18\xe1\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
 	"\x04pins\x18\xe2\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x127\n" +
-	"\vinheritance\x18\xe3\x03 \x01(\v2\x14.tarn.v1.InheritanceR\vinheritance\"e\n" +
+	"\vinheritance\x18\xe3\x03 \x01(\v2\x14.tarn.v1.InheritanceR\vinheritance\x12-\n" +
+	"\x06pledge\x18\xe4\x03 \x01(\v2\x14.tarn.v1.PledgeOrderR\x06pledge\"e\n" +
 	"\vInheritance\x12/\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04upTo\x12%\n" +
 	"\x06copies\x18\x02 \x03(\v2\r.tarn.v1.PeerR\x06copies\"c\n" +
@@ -5967,7 +6211,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xa5\x0f\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xd5\x0f\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -6022,7 +6266,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\fdataset_guid\x18\xc2\x03 \x01(\x06R\vdatasetGuid\x12\x19\n" +
 	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\x12$\n" +
 	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\x12;\n" +
-	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\"\xe9\x02\n" +
+	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\x12.\n" +
+	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\"\xe9\x02\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
@@ -6101,7 +6346,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04echo\x18\x05 \x01(\fR\x04echo\x12\x1b\n" +
 	"\brevision\x18\xcc\x03 \x01(\fR\brevision\x12 \n" +
 	"\vshare_count\x18\xcd\x03 \x01(\rR\n" +
-	"shareCount\"\x9f\x01\n" +
+	"shareCount\"\xcc\x01\n" +
 	"\n" +
 	"LeaseShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
@@ -6109,7 +6354,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"replica_id\x18\x02 \x01(\tR\treplicaId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\bstanding\x18\xf0\x01 \x01(\bR\bstanding\x12$\n" +
-	"\rends_standing\x18\xf1\x01 \x01(\x04R\fendsStanding\"\xe6\x02\n" +
+	"\rends_standing\x18\xf1\x01 \x01(\x04R\fendsStanding\x12+\n" +
+	"\x05terms\x18\xe0\x03 \x01(\v2\x14.tarn.v1.PledgeTermsR\x05terms\"\xe6\x02\n" +
 	"\x12RenewLeaseResponse\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12-\n" +
 	"\agranted\x18\x02 \x03(\v2\x13.tarn.v1.LeaseShareR\agranted\x12-\n" +
@@ -6176,7 +6422,24 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0eformer_dataset\x18\xba\x03 \x01(\tR\rformerDataset\x12*\n" +
 	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12D\n" +
 	"\x10divergent_reason\x18\xc3\x03 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x0fdivergentReason\x12>\n" +
-	"\fdivergent_at\x18\xc4\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vdivergentAt*W\n" +
+	"\fdivergent_at\x18\xc4\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vdivergentAt\"\x8e\x01\n" +
+	"\vPledgeTerms\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x02 \x01(\tR\treplicaId\x12'\n" +
+	"\x06copies\x18\x03 \x03(\v2\x0f.tarn.v1.SourceR\x06copies\x12\x1d\n" +
+	"\n" +
+	"after_boot\x18\x04 \x01(\bR\tafterBoot\"{\n" +
+	"\vPledgeOrder\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\x12-\n" +
+	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12#\n" +
+	"\rowner_machine\x18\x03 \x01(\tR\fownerMachine\"\xa4\x01\n" +
+	"\fPledgeReport\x12\x1a\n" +
+	"\bversions\x18\x01 \x03(\tR\bversions\x12+\n" +
+	"\x03ago\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ago\x12\x12\n" +
+	"\x04runs\x18\x03 \x01(\bR\x04runs\x12!\n" +
+	"\fowner_serves\x18\x04 \x01(\bR\vownerServes\x12\x14\n" +
+	"\x05ended\x18\x05 \x01(\bR\x05ended*W\n" +
 	"\n" +
 	"BackupPart\x12\x1b\n" +
 	"\x17BACKUP_PART_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -6209,7 +6472,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
 	(Squash)(0),                   // 1: tarn.v1.Squash
@@ -6266,204 +6529,213 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*CopiesQuestion)(nil),        // 52: tarn.v1.CopiesQuestion
 	(*CopiesAnswer)(nil),          // 53: tarn.v1.CopiesAnswer
 	(*StoredCopy)(nil),            // 54: tarn.v1.StoredCopy
-	nil,                           // 55: tarn.v1.SnapshotsAnswer.ListsEntry
-	nil,                           // 56: tarn.v1.SnapshotList.AwaitedEntry
-	(*Host)(nil),                  // 57: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 58: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 59: tarn.v1.PurgeOrder
-	(Role)(0),                     // 60: tarn.v1.Role
-	(*LineageEntry)(nil),          // 61: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 62: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 63: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 64: tarn.v1.Mirror
-	(*Tree)(nil),                  // 65: tarn.v1.Tree
-	(*Offsite)(nil),               // 66: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 67: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 68: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 69: tarn.v1.MemberStay
-	(*RemovalCheck)(nil),          // 70: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 71: tarn.v1.Pin
-	(AccessLevel)(0),              // 72: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 73: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 74: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 75: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 76: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 77: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 78: tarn.v1.OverdueBackup
-	(*GossipOrders)(nil),          // 79: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 80: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 81: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 82: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 83: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 84: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 85: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 86: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 87: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 88: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 89: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 90: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 91: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 92: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 93: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 94: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 95: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 96: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 97: tarn.v1.StateList
+	(*PledgeTerms)(nil),           // 55: tarn.v1.PledgeTerms
+	(*PledgeOrder)(nil),           // 56: tarn.v1.PledgeOrder
+	(*PledgeReport)(nil),          // 57: tarn.v1.PledgeReport
+	nil,                           // 58: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 59: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 60: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 61: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 62: tarn.v1.PurgeOrder
+	(Role)(0),                     // 63: tarn.v1.Role
+	(*LineageEntry)(nil),          // 64: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 65: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 66: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 67: tarn.v1.Mirror
+	(*Tree)(nil),                  // 68: tarn.v1.Tree
+	(*Offsite)(nil),               // 69: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 70: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 71: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 72: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 73: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 74: tarn.v1.Pin
+	(AccessLevel)(0),              // 75: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 76: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 77: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 78: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 79: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 80: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 81: tarn.v1.OverdueBackup
+	(*GossipOrders)(nil),          // 82: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 83: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 84: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 85: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 86: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 87: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 88: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 89: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 90: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 91: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 92: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 93: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 94: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 95: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 96: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 97: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 98: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 99: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 100: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	57,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	57,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	60,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	60,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	7,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	58,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	61,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	10,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	59,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	60,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	62,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	63,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	13,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	14,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	16,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	16,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	17,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	58,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	58,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	61,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	61,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	19,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	61,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	64,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	15,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	62,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	63,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	65,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	66,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	12,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	64,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	65,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	66,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	67,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	68,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	67,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	68,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	69,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	70,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	71,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	69,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	70,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
-	71,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	72,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	73,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	74,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
 	11,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
-	67,  // 31: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
-	14,  // 32: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	63,  // 33: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	67,  // 34: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	13,  // 35: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	18,  // 36: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	1,   // 37: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	49,  // 38: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	49,  // 39: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	72,  // 40: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	36,  // 41: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	34,  // 42: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	73,  // 43: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	24,  // 44: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	74,  // 45: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	75,  // 46: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	33,  // 47: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	76,  // 48: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	67,  // 49: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	67,  // 50: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	50,  // 51: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	77,  // 52: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	78,  // 53: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	21,  // 54: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	67,  // 55: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	23,  // 56: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	79,  // 57: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	7,   // 58: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	50,  // 59: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	67,  // 60: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	58,  // 61: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	25,  // 62: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	30,  // 63: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	31,  // 64: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	32,  // 65: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	26,  // 66: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	52,  // 67: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	80,  // 68: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	28,  // 69: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	81,  // 70: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	82,  // 71: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	83,  // 72: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	84,  // 73: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	27,  // 74: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	53,  // 75: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	85,  // 76: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	29,  // 77: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	63,  // 78: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	67,  // 79: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	67,  // 80: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	86,  // 81: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	55,  // 82: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	65,  // 83: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	63,  // 84: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	63,  // 85: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	35,  // 86: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	87,  // 87: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	60,  // 88: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	67,  // 89: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 90: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	88,  // 91: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	43,  // 92: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	89,  // 93: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	44,  // 94: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	90,  // 95: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	45,  // 96: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	45,  // 97: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	74,  // 98: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	91,  // 99: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	42,  // 100: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	92,  // 101: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	41,  // 102: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	39,  // 103: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	51,  // 104: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	93,  // 105: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	37,  // 106: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	38,  // 107: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	56,  // 108: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	40,  // 109: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	58,  // 110: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	67,  // 111: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	67,  // 112: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	67,  // 113: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	67,  // 114: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	67,  // 115: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	47,  // 116: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	47,  // 117: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	47,  // 118: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	58,  // 119: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	58,  // 120: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	58,  // 121: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	67,  // 122: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	54,  // 123: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	68,  // 124: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	67,  // 125: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	94,  // 126: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	67,  // 127: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	67,  // 128: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	94,  // 129: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	95,  // 130: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	67,  // 131: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	67,  // 132: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	69,  // 133: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	96,  // 134: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	67,  // 135: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	37,  // 136: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	97,  // 137: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	5,   // 138: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 139: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	20,  // 140: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	46,  // 141: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 142: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 143: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 144: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	22,  // 145: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	48,  // 146: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 147: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	143, // [143:148] is the sub-list for method output_type
-	138, // [138:143] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	56,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
+	70,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	14,  // 33: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
+	66,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	70,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	13,  // 36: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	18,  // 37: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	1,   // 38: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	49,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	49,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	75,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	36,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	34,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	76,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	24,  // 45: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	77,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	78,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	33,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	79,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	70,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	70,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	50,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	80,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	81,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	21,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
+	70,  // 56: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	23,  // 57: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	82,  // 58: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	7,   // 59: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	50,  // 60: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	70,  // 61: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	61,  // 62: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	25,  // 63: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	30,  // 64: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	31,  // 65: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	32,  // 66: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	26,  // 67: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	52,  // 68: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	83,  // 69: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	28,  // 70: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	84,  // 71: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	85,  // 72: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	86,  // 73: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	87,  // 74: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	27,  // 75: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	53,  // 76: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	88,  // 77: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	29,  // 78: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	66,  // 79: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	70,  // 80: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	70,  // 81: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	89,  // 82: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	58,  // 83: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	68,  // 84: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	66,  // 85: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	66,  // 86: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	35,  // 87: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	90,  // 88: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	63,  // 89: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	70,  // 90: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 91: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	91,  // 92: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	43,  // 93: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	92,  // 94: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	44,  // 95: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	93,  // 96: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	45,  // 97: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	45,  // 98: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	77,  // 99: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	94,  // 100: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	42,  // 101: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	95,  // 102: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	41,  // 103: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	39,  // 104: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	51,  // 105: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	96,  // 106: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	37,  // 107: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	57,  // 108: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	38,  // 109: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	59,  // 110: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	40,  // 111: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	61,  // 112: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	70,  // 113: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	70,  // 114: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	70,  // 115: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	70,  // 116: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	70,  // 117: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	47,  // 118: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	55,  // 119: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	47,  // 120: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	47,  // 121: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	61,  // 122: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	61,  // 123: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	61,  // 124: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	70,  // 125: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	54,  // 126: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	71,  // 127: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	70,  // 128: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	97,  // 129: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	70,  // 130: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	70,  // 131: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	97,  // 132: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	98,  // 133: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	70,  // 134: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	70,  // 135: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	72,  // 136: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	99,  // 137: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	70,  // 138: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	13,  // 139: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	61,  // 140: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	61,  // 141: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	37,  // 142: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	100, // 143: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	5,   // 144: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 145: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	20,  // 146: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	46,  // 147: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 148: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 149: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 150: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	22,  // 151: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	48,  // 152: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 153: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	149, // [149:154] is the sub-list for method output_type
+	144, // [144:149] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -6502,7 +6774,7 @@ func file_tarn_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   55,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

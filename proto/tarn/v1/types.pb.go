@@ -3398,7 +3398,9 @@ type Serving struct {
 	// Why the share is not served, as text for people.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The share is a backup. It has no clients, and SERVED means that its host takes its snapshots.
-	Backup        bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
+	Backup bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
+	// The leader does not hear the share's host, but its copies do.
+	ByPledges     bool `protobuf:"varint,480,opt,name=by_pledges,json=byPledges,proto3" json:"by_pledges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3464,6 +3466,13 @@ func (x *Serving) GetReason() string {
 func (x *Serving) GetBackup() bool {
 	if x != nil {
 		return x.Backup
+	}
+	return false
+}
+
+func (x *Serving) GetByPledges() bool {
+	if x != nil {
+		return x.ByPledges
 	}
 	return false
 }
@@ -3538,8 +3547,10 @@ type Fencing struct {
 	RecoveryGoal *RecoveryGoal `protobuf:"bytes,410,opt,name=recovery_goal,json=recoveryGoal,proto3" json:"recovery_goal,omitempty"`
 	// The value of fsid_epoch before the last revert, which gets it back if it is cancelled.
 	FormerFsidEpoch uint64 `protobuf:"varint,360,opt,name=former_fsid_epoch,json=formerFsidEpoch,proto3" json:"former_fsid_epoch,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set while the owner may serve without the leader. A member of a group has none: the group's applies.
+	Pledging      *Pledging `protobuf:"bytes,480,opt,name=pledging,proto3" json:"pledging,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Fencing) Reset() {
@@ -3787,6 +3798,13 @@ func (x *Fencing) GetFormerFsidEpoch() uint64 {
 		return x.FormerFsidEpoch
 	}
 	return 0
+}
+
+func (x *Fencing) GetPledging() *Pledging {
+	if x != nil {
+		return x.Pledging
+	}
+	return nil
 }
 
 // UnknownReplica is a dataset that is marked as a replica but belongs to no replica of its host. It
@@ -6317,9 +6335,11 @@ type PurgeOrder struct {
 	// Keep the data if they may contain writes that no other replica has.
 	KeepUnsent bool `protobuf:"varint,152,opt,name=keep_unsent,json=keepUnsent,proto3" json:"keep_unsent,omitempty"`
 	// The replica was the source of a backup, and only loses its marks. An agent that knows no backups does not get the order.
-	Source        bool `protobuf:"varint,430,opt,name=source,proto3" json:"source,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Source bool `protobuf:"varint,430,opt,name=source,proto3" json:"source,omitempty"`
+	// A service address that stays reserved meanwhile, because the host may still serve at it.
+	ServiceAddress string `protobuf:"bytes,490,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PurgeOrder) Reset() {
@@ -6441,6 +6461,13 @@ func (x *PurgeOrder) GetSource() bool {
 		return x.Source
 	}
 	return false
+}
+
+func (x *PurgeOrder) GetServiceAddress() string {
+	if x != nil {
+		return x.ServiceAddress
+	}
+	return ""
 }
 
 // DivergentDetail is a host's full description of a divergent copy.
@@ -11690,6 +11717,80 @@ func (x *QueuedPromotion) GetFailure() string {
 	return ""
 }
 
+// Pledging lists the replicas whose hosts together may extend the owner's lease (docs/operate/fencing.md).
+type Pledging struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Changes with the list. Empty after a restore, when it is unknown which list the owner has.
+	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	// Includes the owner. If it has no other replica, the owner has a standing right. If it is empty, the owner returns to
+	// the leader's leases alone.
+	ReplicaIds []string `protobuf:"bytes,2,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	// The replicas that are on every list which the owner may still use.
+	BoundIds []string `protobuf:"bytes,3,rep,name=bound_ids,json=boundIds,proto3" json:"bound_ids,omitempty"`
+	// How long a pledge binds the host that gives it. It never shrinks.
+	Wait          *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Pledging) Reset() {
+	*x = Pledging{}
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Pledging) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Pledging) ProtoMessage() {}
+
+func (x *Pledging) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Pledging.ProtoReflect.Descriptor instead.
+func (*Pledging) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *Pledging) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *Pledging) GetReplicaIds() []string {
+	if x != nil {
+		return x.ReplicaIds
+	}
+	return nil
+}
+
+func (x *Pledging) GetBoundIds() []string {
+	if x != nil {
+		return x.BoundIds
+	}
+	return nil
+}
+
+func (x *Pledging) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -11851,13 +11952,15 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rsnapshot_name\x18\a \x01(\tR\fsnapshotName\x12\x1f\n" +
 	"\vreplica_ids\x18\b \x03(\tR\n" +
 	"replicaIds\x12\x17\n" +
-	"\x06member\x18\xe8\x02 \x01(\tR\x06member\"\xc6\x01\n" +
+	"\x06member\x18\xe8\x02 \x01(\tR\x06member\"\xe6\x01\n" +
 	"\aServing\x12+\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.tarn.v1.ServingStateR\x05state\x12+\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x15.tarn.v1.ServingCauseR\x05cause\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x17\n" +
-	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\"\xb6\n" +
+	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12\x1e\n" +
+	"\n" +
+	"by_pledges\x18\xe0\x03 \x01(\bR\tbyPledges\"\xe6\n" +
 	"\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
@@ -11896,7 +11999,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x11isolation_changes\x18\xf1\x01 \x01(\x04R\x10isolationChanges\x12(\n" +
 	"\x0frecovering_from\x18\xd4\x02 \x01(\tR\x0erecoveringFrom\x12;\n" +
 	"\rrecovery_goal\x18\x9a\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\frecoveryGoal\x12+\n" +
-	"\x11former_fsid_epoch\x18\xe8\x02 \x01(\x04R\x0fformerFsidEpoch\"\xfa\x02\n" +
+	"\x11former_fsid_epoch\x18\xe8\x02 \x01(\x04R\x0fformerFsidEpoch\x12.\n" +
+	"\bpledging\x18\xe0\x03 \x01(\v2\x11.tarn.v1.PledgingR\bpledging\"\xfa\x02\n" +
 	"\x0eUnknownReplica\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -12159,7 +12263,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0eformer_dataset\x18\xe8\x02 \x01(\tR\rformerDataset\x121\n" +
 	"\x06reason\x18\xe9\x02 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x06reason\x12\x1a\n" +
 	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\x12\x17\n" +
-	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\"\x84\x03\n" +
+	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\"\xae\x03\n" +
 	"\n" +
 	"PurgeOrder\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
@@ -12176,7 +12280,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05epoch\x18\x97\x01 \x01(\x04R\x05epoch\x12 \n" +
 	"\vkeep_unsent\x18\x98\x01 \x01(\bR\n" +
 	"keepUnsent\x12\x17\n" +
-	"\x06source\x18\xae\x03 \x01(\bR\x06source\"\xf9\x01\n" +
+	"\x06source\x18\xae\x03 \x01(\bR\x06source\x12(\n" +
+	"\x0fservice_address\x18\xea\x03 \x01(\tR\x0eserviceAddress\"\xf9\x01\n" +
 	"\x0fDivergentDetail\x12*\n" +
 	"\x04copy\x18\x01 \x01(\v2\x16.tarn.v1.DivergentCopyR\x04copy\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x128\n" +
@@ -12744,7 +12849,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"evacuation\x18\x04 \x01(\bR\n" +
 	"evacuation\x12\x18\n" +
-	"\afailure\x18\x05 \x01(\tR\afailure*\xf9\x04\n" +
+	"\afailure\x18\x05 \x01(\tR\afailure\"\x91\x01\n" +
+	"\bPledging\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1f\n" +
+	"\vreplica_ids\x18\x02 \x03(\tR\n" +
+	"replicaIds\x12\x1b\n" +
+	"\tbound_ids\x18\x03 \x03(\tR\bboundIds\x12-\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -13014,7 +13125,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 31)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -13136,39 +13247,40 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*RemovalCheck)(nil),          // 117: tarn.v1.RemovalCheck
 	(*Pin)(nil),                   // 118: tarn.v1.Pin
 	(*QueuedPromotion)(nil),       // 119: tarn.v1.QueuedPromotion
-	nil,                           // 120: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 121: tarn.v1.Share.MetadataEntry
-	nil,                           // 122: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 123: tarn.v1.Replica.MetadataEntry
-	nil,                           // 124: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 125: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 126: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 127: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 128: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 129: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 130: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 131: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 132: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 133: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 134: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 135: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 136: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 137: tarn.v1.PlannedMove
+	(*Pledging)(nil),              // 120: tarn.v1.Pledging
+	nil,                           // 121: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 122: tarn.v1.Share.MetadataEntry
+	nil,                           // 123: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 124: tarn.v1.Replica.MetadataEntry
+	nil,                           // 125: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 126: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 127: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 128: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 129: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 130: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 131: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 132: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 133: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 134: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 135: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 136: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 137: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 138: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	120, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	135, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	135, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	121, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	136, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	136, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	121, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	136, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	135, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	135, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	137, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	136, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	136, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	42,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	122, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	123, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	50,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	135, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	136, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	69,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -13179,212 +13291,214 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	34,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	97,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	100, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	135, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	136, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	33,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	111, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
 	35,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	135, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	136, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	38,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	53,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	135, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	136, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
 	39,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	135, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	136, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	135, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	136, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	48,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	49,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	135, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	136, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	47,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	45,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	44,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	135, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	136, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	43,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	46,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
 	107, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	135, // 52: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	64,  // 53: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	135, // 54: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	135, // 55: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	135, // 56: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	48,  // 57: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	44,  // 58: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 59: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	135, // 60: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 61: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 62: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 63: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	135, // 64: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	135, // 65: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	136, // 66: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	135, // 67: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	136, // 68: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	51,  // 69: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	135, // 70: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	135, // 71: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	49,  // 72: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	63,  // 73: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 74: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 75: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	135, // 76: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	135, // 77: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	135, // 78: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	123, // 79: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	69,  // 80: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	74,  // 81: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	135, // 82: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	57,  // 83: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	63,  // 84: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	55,  // 85: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	96,  // 86: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	135, // 87: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	54,  // 88: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	105, // 89: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	53,  // 90: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	115, // 91: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	117, // 92: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	118, // 93: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	119, // 94: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	135, // 95: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 96: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 97: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	135, // 98: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	135, // 99: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	136, // 100: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	56,  // 101: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 102: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	135, // 103: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	57,  // 104: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 105: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	38,  // 106: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	103, // 107: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	30,  // 108: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	136, // 109: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	136, // 110: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 111: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	135, // 112: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	59,  // 113: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	135, // 114: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	136, // 115: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	136, // 116: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	135, // 117: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 118: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	135, // 119: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	60,  // 120: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	135, // 121: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	61,  // 122: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	135, // 123: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	135, // 124: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	64,  // 125: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 126: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	135, // 127: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	63,  // 128: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	66,  // 129: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	135, // 130: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	135, // 131: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	135, // 132: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	102, // 133: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	135, // 134: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	135, // 135: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	135, // 136: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 137: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	124, // 138: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	135, // 139: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	135, // 140: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	135, // 141: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 142: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 143: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 144: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	135, // 145: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	135, // 146: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 147: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	125, // 148: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	135, // 149: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	135, // 150: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 151: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	126, // 152: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	135, // 153: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	79,  // 154: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 155: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 156: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 157: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	135, // 158: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	135, // 159: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	127, // 160: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	64,  // 161: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	135, // 162: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 163: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	135, // 164: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	75,  // 165: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	135, // 166: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	78,  // 167: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	77,  // 168: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	137, // 169: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	135, // 170: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	115, // 171: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	2,   // 172: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	128, // 173: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	135, // 174: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	129, // 175: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	135, // 176: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	135, // 177: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	136, // 178: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	136, // 179: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 180: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	136, // 181: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	49,  // 182: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	89,  // 183: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	130, // 184: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	135, // 185: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	135, // 186: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	135, // 187: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	135, // 188: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 189: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	135, // 190: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	135, // 191: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	135, // 192: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 193: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	98,  // 194: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 195: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	135, // 196: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 197: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	49,  // 198: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 199: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 200: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	135, // 201: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	101, // 202: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	131, // 203: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	104, // 204: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	132, // 205: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	101, // 206: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	103, // 207: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	136, // 208: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	135, // 209: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	106, // 210: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	135, // 211: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	100, // 212: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	133, // 213: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 214: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	135, // 215: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	134, // 216: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	113, // 217: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	107, // 218: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	135, // 219: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 220: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	135, // 221: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	135, // 222: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	135, // 223: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	224, // [224:224] is the sub-list for method output_type
-	224, // [224:224] is the sub-list for method input_type
-	224, // [224:224] is the sub-list for extension type_name
-	224, // [224:224] is the sub-list for extension extendee
-	0,   // [0:224] is the sub-list for field type_name
+	120, // 52: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	136, // 53: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	64,  // 54: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	136, // 55: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	136, // 56: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	136, // 57: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	48,  // 58: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	44,  // 59: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 60: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	136, // 61: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 62: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 63: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	22,  // 64: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	136, // 65: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	136, // 66: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	137, // 67: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	136, // 68: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	137, // 69: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	51,  // 70: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	136, // 71: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	136, // 72: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	49,  // 73: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	63,  // 74: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 75: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 76: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	136, // 77: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	136, // 78: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	136, // 79: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	124, // 80: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	69,  // 81: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	74,  // 82: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	136, // 83: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	57,  // 84: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	63,  // 85: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	55,  // 86: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	96,  // 87: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	136, // 88: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	54,  // 89: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	105, // 90: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	53,  // 91: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	115, // 92: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	117, // 93: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	118, // 94: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	119, // 95: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	136, // 96: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 97: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 98: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	136, // 99: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	136, // 100: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	137, // 101: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	56,  // 102: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 103: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	136, // 104: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	57,  // 105: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 106: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	38,  // 107: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	103, // 108: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	30,  // 109: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	137, // 110: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	137, // 111: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 112: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	136, // 113: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	59,  // 114: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	136, // 115: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	137, // 116: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	137, // 117: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	136, // 118: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 119: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	136, // 120: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	60,  // 121: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	136, // 122: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	61,  // 123: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	136, // 124: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	136, // 125: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	64,  // 126: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 127: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	136, // 128: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	63,  // 129: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	66,  // 130: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	136, // 131: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	136, // 132: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	136, // 133: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	102, // 134: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	136, // 135: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	136, // 136: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	136, // 137: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 138: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	125, // 139: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	136, // 140: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	136, // 141: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	136, // 142: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 143: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 144: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 145: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	136, // 146: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	136, // 147: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 148: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	126, // 149: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	136, // 150: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	136, // 151: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 152: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	127, // 153: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	136, // 154: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	79,  // 155: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 156: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 157: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 158: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	136, // 159: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	136, // 160: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	128, // 161: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	64,  // 162: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	136, // 163: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 164: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	136, // 165: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	75,  // 166: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	136, // 167: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	78,  // 168: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	77,  // 169: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	138, // 170: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	136, // 171: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	115, // 172: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	2,   // 173: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	129, // 174: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	136, // 175: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	130, // 176: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	136, // 177: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	136, // 178: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	137, // 179: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	137, // 180: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 181: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	137, // 182: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	49,  // 183: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	89,  // 184: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	131, // 185: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	136, // 186: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	136, // 187: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	136, // 188: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	136, // 189: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	24,  // 190: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	136, // 191: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	136, // 192: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	136, // 193: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 194: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	98,  // 195: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 196: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	136, // 197: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 198: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	49,  // 199: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 200: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 201: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	136, // 202: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	101, // 203: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	132, // 204: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	104, // 205: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	133, // 206: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	101, // 207: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	103, // 208: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	137, // 209: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	136, // 210: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	106, // 211: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	136, // 212: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	100, // 213: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	134, // 214: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 215: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	136, // 216: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	135, // 217: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	113, // 218: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	107, // 219: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	136, // 220: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 221: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	136, // 222: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	136, // 223: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	136, // 224: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	137, // 225: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	226, // [226:226] is the sub-list for method output_type
+	226, // [226:226] is the sub-list for method input_type
+	226, // [226:226] is the sub-list for extension type_name
+	226, // [226:226] is the sub-list for extension extendee
+	0,   // [0:226] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -13401,7 +13515,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      31,
-			NumMessages:   104,
+			NumMessages:   105,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -5629,6 +5629,8 @@ type ShareTransition struct {
 	// The loss with this LossReport.epoch_to was none: the former owner is back, and had no other writes. From
 	// command version 11 on.
 	VoidLossEpoch uint64 `protobuf:"varint,440,opt,name=void_loss_epoch,json=voidLossEpoch,proto3" json:"void_loss_epoch,omitempty"`
+	// From command version 12 on.
+	Pledging      *PledgingChange `protobuf:"bytes,480,opt,name=pledging,proto3" json:"pledging,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5745,6 +5747,13 @@ func (x *ShareTransition) GetVoidLossEpoch() uint64 {
 		return x.VoidLossEpoch
 	}
 	return 0
+}
+
+func (x *ShareTransition) GetPledging() *PledgingChange {
+	if x != nil {
+		return x.Pledging
+	}
+	return nil
 }
 
 // MirrorChange advances the membership of a writable share by one step.
@@ -7829,6 +7838,68 @@ func (x *QueuePromotions) GetExpectedOpId() string {
 	return ""
 }
 
+// PledgingChange replaces the list of Fencing.pledging, or records that the owner has confirmed it.
+type PledgingChange struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ExpectedEpoch   uint64                 `protobuf:"varint,1,opt,name=expected_epoch,json=expectedEpoch,proto3" json:"expected_epoch,omitempty"`
+	ExpectedVersion string                 `protobuf:"bytes,2,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
+	// The next list, without bound_ids. Unset for a confirmation.
+	To            *v1.Pledging `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PledgingChange) Reset() {
+	*x = PledgingChange{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PledgingChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PledgingChange) ProtoMessage() {}
+
+func (x *PledgingChange) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PledgingChange.ProtoReflect.Descriptor instead.
+func (*PledgingChange) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *PledgingChange) GetExpectedEpoch() uint64 {
+	if x != nil {
+		return x.ExpectedEpoch
+	}
+	return 0
+}
+
+func (x *PledgingChange) GetExpectedVersion() string {
+	if x != nil {
+		return x.ExpectedVersion
+	}
+	return ""
+}
+
+func (x *PledgingChange) GetTo() *v1.Pledging {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
 var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
@@ -8280,7 +8351,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\"2\n" +
 	"\x11RemovalTransition\x12\x1d\n" +
 	"\n" +
-	"replica_id\x18\x01 \x01(\tR\treplicaId\"\x9a\x04\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\"\xd5\x04\n" +
 	"\x0fShareTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
 	"\x19expected_pending_size_gib\x18\x02 \x01(\x03R\x16expectedPendingSizeGib\x124\n" +
@@ -8294,7 +8365,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\rforeign_epoch\x18\xf1\x01 \x01(\x04R\fforeignEpoch\x123\n" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x1a.tarn.raft.v1.MirrorChangeR\x06mirror\x12$\n" +
 	"\rcancel_revert\x18\xe8\x02 \x01(\bR\fcancelRevert\x12'\n" +
-	"\x0fvoid_loss_epoch\x18\xb8\x03 \x01(\x04R\rvoidLossEpoch\"y\n" +
+	"\x0fvoid_loss_epoch\x18\xb8\x03 \x01(\x04R\rvoidLossEpoch\x129\n" +
+	"\bpledging\x18\xe0\x03 \x01(\v2\x1c.tarn.raft.v1.PledgingChangeR\bpledging\"y\n" +
 	"\fMirrorChange\x12+\n" +
 	"\x11expected_revision\x18\x01 \x01(\x04R\x10expectedRevision\x12,\n" +
 	"\x04step\x18\x02 \x01(\x0e2\x18.tarn.raft.v1.MirrorStepR\x04step\x12\x0e\n" +
@@ -8469,7 +8541,11 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0eexpected_op_id\x18\x02 \x01(\tR\fexpectedOpId\x1aW\n" +
 	"\x0fPromotionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x05value:\x028\x01*\xa7\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x05value:\x028\x01\"\x85\x01\n" +
+	"\x0ePledgingChange\x12%\n" +
+	"\x0eexpected_epoch\x18\x01 \x01(\x04R\rexpectedEpoch\x12)\n" +
+	"\x10expected_version\x18\x02 \x01(\tR\x0fexpectedVersion\x12!\n" +
+	"\x02to\x18\x03 \x01(\v2\x11.tarn.v1.PledgingR\x02to*\xa7\x02\n" +
 	"\n" +
 	"MirrorStep\x12\x1b\n" +
 	"\x17MIRROR_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -8496,7 +8572,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -8588,70 +8664,72 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*CheckRemoval)(nil),          // 87: tarn.raft.v1.CheckRemoval
 	(*PinSnapshots)(nil),          // 88: tarn.raft.v1.PinSnapshots
 	(*QueuePromotions)(nil),       // 89: tarn.raft.v1.QueuePromotions
-	nil,                           // 90: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 91: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 92: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 93: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	nil,                           // 94: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 95: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 96: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 97: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 98: tarn.raft.v1.EndRecovery.HeadsEntry
-	nil,                           // 99: tarn.raft.v1.CheckRemoval.ChecksEntry
-	nil,                           // 100: tarn.raft.v1.QueuePromotions.PromotionsEntry
-	(*timestamppb.Timestamp)(nil), // 101: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 102: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 103: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 104: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 105: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 106: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 107: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 108: tarn.v1.Share
-	(*v1.Replica)(nil),            // 109: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 110: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 111: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 112: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 113: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 114: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 115: tarn.v1.User
-	(*v1.Lock)(nil),               // 116: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 117: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 118: tarn.v1.QuotaExceeded
-	(*v1.ShareOrigin)(nil),        // 119: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 120: google.protobuf.Duration
-	(v1.Status)(0),                // 121: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 122: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 123: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 124: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 125: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 126: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 127: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 128: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 129: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 130: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 131: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 132: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 133: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 134: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 135: tarn.v1.HostState
-	(*v1.PoolIntegrity)(nil),      // 136: tarn.v1.PoolIntegrity
-	(*v1.UnknownReplica)(nil),     // 137: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 138: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 139: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 140: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 141: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 142: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 143: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 144: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 145: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 146: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 147: tarn.v1.RecoveryGoal
-	(*v1.Pin)(nil),                // 148: tarn.v1.Pin
-	(*v1.RemovalCheck)(nil),       // 149: tarn.v1.RemovalCheck
-	(*v1.QueuedPromotion)(nil),    // 150: tarn.v1.QueuedPromotion
+	(*PledgingChange)(nil),        // 90: tarn.raft.v1.PledgingChange
+	nil,                           // 91: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 92: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 93: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 94: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	nil,                           // 95: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 96: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 97: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 98: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 99: tarn.raft.v1.EndRecovery.HeadsEntry
+	nil,                           // 100: tarn.raft.v1.CheckRemoval.ChecksEntry
+	nil,                           // 101: tarn.raft.v1.QueuePromotions.PromotionsEntry
+	(*timestamppb.Timestamp)(nil), // 102: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 103: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 104: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 105: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 106: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 107: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 108: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 109: tarn.v1.Share
+	(*v1.Replica)(nil),            // 110: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 111: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 112: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 113: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 114: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 115: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 116: tarn.v1.User
+	(*v1.Lock)(nil),               // 117: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 118: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 119: tarn.v1.QuotaExceeded
+	(*v1.ShareOrigin)(nil),        // 120: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 121: google.protobuf.Duration
+	(v1.Status)(0),                // 122: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 123: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 124: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 125: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 126: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 127: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 128: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 129: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 130: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 131: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 132: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 133: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 134: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 135: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 136: tarn.v1.HostState
+	(*v1.PoolIntegrity)(nil),      // 137: tarn.v1.PoolIntegrity
+	(*v1.UnknownReplica)(nil),     // 138: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 139: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 140: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 141: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 142: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 143: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 144: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 145: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 146: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 147: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 148: tarn.v1.RecoveryGoal
+	(*v1.Pin)(nil),                // 149: tarn.v1.Pin
+	(*v1.Pledging)(nil),           // 150: tarn.v1.Pledging
+	(*v1.RemovalCheck)(nil),       // 151: tarn.v1.RemovalCheck
+	(*v1.QueuedPromotion)(nil),    // 152: tarn.v1.QueuedPromotion
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	101, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	102, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8711,13 +8789,13 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	102, // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	103, // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	103, // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	104, // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	80,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	80,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	104, // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	105, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	106, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	105, // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	106, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	107, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
 	81,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
 	83,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
@@ -8728,147 +8806,149 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	87,  // 74: tarn.raft.v1.Command.check_removal:type_name -> tarn.raft.v1.CheckRemoval
 	88,  // 75: tarn.raft.v1.Command.pin_snapshots:type_name -> tarn.raft.v1.PinSnapshots
 	89,  // 76: tarn.raft.v1.Command.queue_promotions:type_name -> tarn.raft.v1.QueuePromotions
-	101, // 77: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	102, // 77: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
 	4,   // 78: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	107, // 79: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	108, // 80: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	109, // 81: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	110, // 82: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	111, // 83: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	112, // 84: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	113, // 85: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	114, // 86: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	115, // 87: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	116, // 88: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	117, // 89: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	102, // 90: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	103, // 91: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	118, // 92: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	107, // 93: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	108, // 94: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	109, // 95: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	119, // 96: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
-	90,  // 97: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	108, // 98: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	120, // 99: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	101, // 100: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	108, // 79: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	109, // 80: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	110, // 81: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	111, // 82: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	112, // 83: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	113, // 84: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	114, // 85: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	115, // 86: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	116, // 87: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	117, // 88: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	118, // 89: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	103, // 90: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	104, // 91: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	119, // 92: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	108, // 93: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	109, // 94: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	110, // 95: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	120, // 96: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	91,  // 97: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	109, // 98: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	121, // 99: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	102, // 100: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
 	14,  // 101: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	121, // 102: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	109, // 103: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	91,  // 104: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	109, // 105: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	92,  // 106: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	122, // 107: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	123, // 108: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	120, // 109: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	120, // 110: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	93,  // 111: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	121, // 112: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	124, // 113: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	120, // 114: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	110, // 115: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	94,  // 116: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	125, // 117: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	121, // 118: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	111, // 119: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	116, // 120: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	126, // 121: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	125, // 122: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	116, // 123: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	127, // 124: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	112, // 125: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	113, // 126: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	128, // 127: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	129, // 128: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	114, // 129: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	101, // 130: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	101, // 131: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	115, // 132: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	115, // 133: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	122, // 102: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	110, // 103: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	92,  // 104: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	110, // 105: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	93,  // 106: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	123, // 107: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	124, // 108: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	121, // 109: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	121, // 110: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	94,  // 111: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	122, // 112: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	125, // 113: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	121, // 114: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	111, // 115: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	95,  // 116: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	126, // 117: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	122, // 118: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	112, // 119: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	117, // 120: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	127, // 121: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	126, // 122: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	117, // 123: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	128, // 124: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	113, // 125: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	114, // 126: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	129, // 127: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	130, // 128: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	115, // 129: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	102, // 130: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	102, // 131: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	116, // 132: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	116, // 133: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
 	49,  // 134: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
 	57,  // 135: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
 	58,  // 136: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
 	59,  // 137: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
 	62,  // 138: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	130, // 139: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	131, // 139: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
 	60,  // 140: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
 	61,  // 141: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	121, // 142: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	124, // 143: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	131, // 144: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	132, // 145: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	101, // 146: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	133, // 147: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	134, // 148: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	101, // 149: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	101, // 150: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	121, // 151: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	101, // 152: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	135, // 153: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	135, // 154: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	101, // 155: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	136, // 156: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
-	121, // 157: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	122, // 142: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	125, // 143: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	132, // 144: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	133, // 145: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	102, // 146: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	134, // 147: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	135, // 148: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	102, // 149: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	102, // 150: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	122, // 151: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	102, // 152: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	136, // 153: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	136, // 154: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	102, // 155: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	137, // 156: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
+	122, // 157: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
 	64,  // 158: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
 	79,  // 159: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
 	63,  // 160: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 161: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	137, // 162: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	101, // 163: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	101, // 164: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	138, // 165: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	139, // 166: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	130, // 167: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	69,  // 168: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	120, // 169: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	101, // 170: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	120, // 171: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	107, // 172: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	108, // 173: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	109, // 174: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	110, // 175: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	140, // 176: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	111, // 177: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	112, // 178: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	130, // 179: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	113, // 180: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	49,  // 181: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	141, // 182: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	51,  // 183: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 184: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	77,  // 185: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	114, // 186: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	116, // 187: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	104, // 188: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	106, // 189: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	102, // 190: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	103, // 191: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	141, // 192: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	142, // 193: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	114, // 194: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	143, // 195: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	144, // 196: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	95,  // 197: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	82,  // 198: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	96,  // 199: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	145, // 200: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	146, // 201: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	97,  // 202: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	85,  // 203: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	108, // 204: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	109, // 205: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	147, // 206: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	98,  // 207: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	99,  // 208: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
-	148, // 209: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
-	100, // 210: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
-	149, // 211: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
-	150, // 212: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
-	213, // [213:213] is the sub-list for method output_type
-	213, // [213:213] is the sub-list for method input_type
-	213, // [213:213] is the sub-list for extension type_name
-	213, // [213:213] is the sub-list for extension extendee
-	0,   // [0:213] is the sub-list for field type_name
+	90,  // 161: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
+	0,   // 162: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	138, // 163: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	102, // 164: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	102, // 165: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	139, // 166: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	140, // 167: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	131, // 168: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	69,  // 169: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	121, // 170: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	102, // 171: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	121, // 172: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	108, // 173: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	109, // 174: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	110, // 175: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	111, // 176: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	141, // 177: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	112, // 178: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	113, // 179: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	131, // 180: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	114, // 181: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	49,  // 182: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	142, // 183: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	51,  // 184: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 185: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	77,  // 186: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	115, // 187: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	117, // 188: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	105, // 189: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	107, // 190: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	103, // 191: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	104, // 192: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	142, // 193: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	143, // 194: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	115, // 195: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	144, // 196: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	145, // 197: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	96,  // 198: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	82,  // 199: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	97,  // 200: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	146, // 201: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	147, // 202: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	98,  // 203: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	85,  // 204: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	109, // 205: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	110, // 206: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	148, // 207: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	99,  // 208: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	100, // 209: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
+	149, // 210: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
+	101, // 211: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
+	150, // 212: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
+	151, // 213: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
+	152, // 214: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
+	215, // [215:215] is the sub-list for method output_type
+	215, // [215:215] is the sub-list for method input_type
+	215, // [215:215] is the sub-list for extension type_name
+	215, // [215:215] is the sub-list for extension extendee
+	0,   // [0:215] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -9000,7 +9080,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   100,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,132 @@
+package agent
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"tarn/agent/lease"
+	"tarn/agent/stream"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// askCopies implements lease.Config.AskCopies.
+func (l *hostLease) askCopies(byHost map[string][]lease.Question) {
+	sent := lease.BootTime()
+	for host, questions := range byHost {
+		questions = slices.DeleteFunc(questions, func(q lease.Question) bool { return l.poolLost(l.workers.assignment(q.Owner).GetPool()) })
+		ticket := stream.Ticket{Machine: l.cfg.Machine}
+		for _, q := range questions {
+			ticket.Questions = append(ticket.Questions, stream.Question{Owner: q.Owner, Copy: q.Replica, Epoch: q.Epoch, Wait: q.Wait, Served: l.serves(q.Owner)})
+		}
+		l.tickets.Issue(host, ticket, func(given []bool) {
+			var pledged []lease.Question
+			for i, q := range questions {
+				if given[i] {
+					pledged = append(pledged, q)
+				}
+			}
+			l.Pledged(pledged, sent)
+		})
+	}
+}
+
+// serves reports whether an active replica has its right, and no error keeps it from serving. A worker that restarts has no report.
+func (l *hostLease) serves(replicaID string) bool {
+	_, held := l.end(replicaID)
+	report := l.workers.report(replicaID)
+	return held && (report.GetWritable() || report.GetError() == nil)
+}
+
+// refreshTerms asks the leader for the lists that have changed. Call it before the workers get next.
+func (l *hostLease) refreshTerms(next []*tarnv1.Assignment) {
+	for _, as := range next {
+		if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetPledge().GetVersion() != l.workers.assignment(as.GetReplicaId()).GetPledge().GetVersion() {
+			l.Refresh(as.GetReplicaId())
+		}
+	}
+}
+
+// pledger gives the pledges of this host's copies. It writes nothing to disk, so the agent's start counts as a pledge.
+// Safe for concurrent use.
+type pledger struct {
+	replicas interface {
+		assignment(replicaID string) *tarnv1.Assignment
+		report(replicaID string) *tarnv1.ReplicaReport
+	}
+	started time.Time
+	// rejected is set from a refusal of this agent, which may be on a clone, until a leader accepts it.
+	rejected atomic.Bool
+
+	mu   sync.Mutex
+	last map[string]pledge // by copy
+}
+
+type pledge struct {
+	at, until time.Time
+	served    bool
+}
+
+// pledge implements stream.FeedConfig.Pledge. The report has the marks of the dataset, which keep a seal in force if
+// the assignment is outdated.
+func (p *pledger) pledge(host, machine string, q stream.Question) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	as, seen := p.replicas.assignment(q.Copy), p.replicas.report(q.Copy)
+	wait := as.GetPledge().GetWait().AsDuration()
+	follows := as.GetRole() == tarnv1.Role_ROLE_SECONDARY && as.GetEpoch() == q.Epoch &&
+		as.GetSource().GetHostId() == host && as.GetSource().GetReplicaId() == q.Owner && as.GetPledge().GetOwnerMachine() == machine
+	unsealed := seen.GetObservedRole() == tarnv1.Role_ROLE_SECONDARY && seen.GetObservedEpoch() == q.Epoch && seen.GetHeadGuid() != 0
+	if !follows || !unsealed || q.Wait > wait || p.rejected.Load() {
+		return false
+	}
+	now := time.Now()
+	p.last[q.Copy] = pledge{now, now.Add(wait), q.Served}
+	return true
+}
+
+// describe returns the part of a PledgeReport that is a copy's.
+func (p *pledger) describe(as *tarnv1.Assignment, r *tarnv1.ReplicaReport) *tarnv1.PledgeReport {
+	out := &tarnv1.PledgeReport{}
+	if as.GetRole() != tarnv1.Role_ROLE_SECONDARY && !as.GetSeal() {
+		return out
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	last := p.last[as.GetReplicaId()]
+	ago := time.Since(cmp.Or(last.at, p.started))
+	out.Runs = time.Now().Before(last.until)
+	out.OwnerServes = out.GetRuns() && last.served
+	out.Ended = as.GetSeal() && r.GetSealAck() != nil && !out.GetRuns() && ago >= as.GetPledge().GetWait().AsDuration()
+	// The members of a group may be further behind than its share.
+	if out.GetRuns() || r.GetLag() == nil || ago < r.GetLag().AsDuration() || as.GetTree() != nil {
+		out.Ago = durationpb.New(ago)
+	}
+	return out
+}
+
+// forget drops the pledge of a replica that has left the host, if it has ended.
+func (p *pledger) forget(replicaID string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.replicas.assignment(replicaID) == nil && time.Now().After(p.last[replicaID].until) {
+		delete(p.last, replicaID)
+	}
+}
+
+// addPledges sets ReplicaReport.pledge, in copies of the reports.
+func (l *hostLease) addPledges(reports []*tarnv1.ReplicaReport) {
+	versions := l.saved.versions.Load()
+	for i, r := range reports {
+		if as := l.workers.assignment(r.GetReplicaId()); as.GetPledge() != nil {
+			reports[i] = proto.CloneOf(r)
+			reports[i].Pledge = l.pledger.describe(as, r)
+			reports[i].Pledge.Versions = (*versions)[r.GetReplicaId()]
+		}
+	}
+}

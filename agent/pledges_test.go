@@ -1,0 +1,107 @@
+package agent
+
+import (
+	"bytes"
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"tarn/agent/stream"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+type pledgingCopy struct {
+	as   *tarnv1.Assignment
+	seen *tarnv1.ReplicaReport
+	*pledger
+}
+
+func (c *pledgingCopy) assignment(string) *tarnv1.Assignment { return c.as }
+func (c *pledgingCopy) report(string) *tarnv1.ReplicaReport  { return c.seen }
+
+func (c *pledgingCopy) asked() bool {
+	return c.pledge("h", "m", stream.Question{Owner: "owner", Copy: "copy", Epoch: 2, Wait: time.Minute, Served: true})
+}
+
+func newPledgingCopy() *pledgingCopy {
+	c := &pledgingCopy{
+		as: &tarnv1.Assignment{
+			ReplicaId: "copy", Role: tarnv1.Role_ROLE_SECONDARY, Epoch: 2, Source: &tarnv1.Source{HostId: "h", ReplicaId: "owner"},
+			Pledge: &tarnv1.PledgeOrder{OwnerMachine: "m", Wait: durationpb.New(time.Minute)},
+		},
+		seen: &tarnv1.ReplicaReport{ObservedRole: tarnv1.Role_ROLE_SECONDARY, ObservedEpoch: 2, HeadGuid: 7},
+	}
+	c.pledger = &pledger{replicas: c, started: time.Now(), last: map[string]pledge{}}
+	return c
+}
+
+func TestOnlyAFollowerPledges(t *testing.T) {
+	for name, change := range map[string]func(*pledgingCopy){
+		"":                func(*pledgingCopy) {},
+		"unknown":         func(c *pledgingCopy) { c.as = nil },
+		"not inspected":   func(c *pledgingCopy) { c.seen = nil },
+		"no dataset":      func(c *pledgingCopy) { c.seen.HeadGuid = 0 },
+		"told to seal":    func(c *pledgingCopy) { c.as.Role = tarnv1.Role_ROLE_FENCED },
+		"sealed dataset":  func(c *pledgingCopy) { c.seen.ObservedRole = tarnv1.Role_ROLE_FENCED },
+		"later dataset":   func(c *pledgingCopy) { c.seen.ObservedEpoch++ },
+		"later epoch":     func(c *pledgingCopy) { c.as.Epoch++ },
+		"another host":    func(c *pledgingCopy) { c.as.Source.HostId = "x" },
+		"another owner":   func(c *pledgingCopy) { c.as.Source.ReplicaId = "x" },
+		"another machine": func(c *pledgingCopy) { c.as.Pledge.OwnerMachine = "x" },
+		"shorter wait":    func(c *pledgingCopy) { c.as.Pledge.Wait.Seconds-- },
+		"rejected":        func(c *pledgingCopy) { c.rejected.Store(true) },
+	} {
+		c := newPledgingCopy()
+		if change(c); c.asked() != (name == "") {
+			t.Errorf("%q: wrong answer", name)
+		}
+	}
+}
+
+func TestSealWaitsForThePledgeAndTheStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, pledges := range []bool{false, true} {
+			c := newPledgingCopy()
+			if pledges {
+				<-time.After(time.Hour)
+				c.asked()
+			}
+			c.as.Role, c.as.Seal, c.seen.SealAck = tarnv1.Role_ROLE_FENCED, true, &tarnv1.DemoteAck{}
+			<-time.After(59 * time.Second)
+			early := c.describe(c.as, c.seen)
+			<-time.After(time.Second)
+			if late := c.describe(c.as, c.seen); early.GetEnded() || early.GetOwnerServes() != pledges || !late.GetEnded() || late.GetOwnerServes() {
+				t.Errorf("pledges %v: %v, then %v", pledges, early, late)
+			}
+		}
+	})
+}
+
+func TestSavedAssignmentsDeleteNothing(t *testing.T) {
+	var log bytes.Buffer
+	s := &savedAssignments{workers: newWorkers(Config{DataDir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))})}
+	for id, as := range map[string]*tarnv1.Assignment{
+		"copy":      {Role: tarnv1.Role_ROLE_SECONDARY, Established: true, RemovedSnapshots: []*tarnv1.WantedSnapshot{{}}},
+		"deleted":   {Role: tarnv1.Role_ROLE_DELETING, Established: true},
+		"reverting": {Role: tarnv1.Role_ROLE_ACTIVE, Established: true, Reverting: true},
+		"new":       {Role: tarnv1.Role_ROLE_ACTIVE},
+	} {
+		as.ReplicaId, s.workers.units[id] = id, &unit{assignment: as}
+	}
+	s.save()
+	if got := s.load(); len(got) != 1 || got[0].GetReplicaId() != "copy" || len(got[0].GetRemovedSnapshots()) > 0 {
+		t.Errorf("it resumes %v", got)
+	}
+	whole, _ := os.ReadFile(s.file())
+	for _, text := range [][]byte{nil, whole[:len(whole)-1], bytes.Replace(whole, []byte("copy"), []byte("cozy"), 1)} {
+		log.Reset()
+		if err := os.WriteFile(s.file(), text, 0o600); err != nil || s.load() != nil || !strings.Contains(log.String(), "damaged") {
+			t.Errorf("%q: %v, %s", text, err, &log)
+		}
+	}
+}
