@@ -82,7 +82,7 @@ func (w *Worker) Snapshots(ctx context.Context, newer zfs.History) *tarnv1.Snaps
 		present[v.Name] = true
 	}
 	list := w.pruner.List(a, slices.DeleteFunc(slices.Clone(*versions), func(v zfs.Version) bool { return !present[v.Name] }))
-	list.ForeignChild = w.foreignChild(ctx, a, lookAgain)
+	list.ForeignChild, list.HeldSnapshot = w.foreignChild(ctx, a, lookAgain), w.heldSnapshot(ctx, newer)
 	return list
 }
 
@@ -100,10 +100,26 @@ func (w *Worker) foreignChild(ctx context.Context, a *tarnv1.Assignment, maxAge 
 	return ""
 }
 
-// lookForChildren updates the foreign child of a copy that may be removed.
-func (w *Worker) lookForChildren(ctx context.Context) {
-	if w.s.foreignChild = ""; w.s.a.GetListStates() && w.s.following() && w.s.a.GetOpId() == "" {
-		w.s.foreignChild = w.foreignChild(ctx, w.s.a, maintainEvery/2)
+// heldSnapshot returns SnapshotList.held_snapshot. If the listing fails it finds none: ZFS destroys no held snapshot anyway.
+func (w *Worker) heldSnapshot(ctx context.Context, versions zfs.History) string {
+	for _, v := range versions {
+		if v.UserRefs == 0 {
+			continue
+		}
+		holds, _ := w.cfg.Engine.Holds(ctx, v.FullName())
+		if slices.ContainsFunc(holds, func(h zfs.Hold) bool {
+			return naming.HoldOwner(h.Tag) == "" && h.Tag != naming.HoldDivergent && !strings.HasPrefix(h.Tag, ".send-")
+		}) {
+			return v.FullName()
+		}
+	}
+	return ""
+}
+
+// lookForObstacles updates the foreign child and the held snapshot of a copy that may be removed.
+func (w *Worker) lookForObstacles(ctx context.Context) {
+	if w.s.foreignChild, w.s.heldSnapshot = "", ""; w.s.a.GetListStates() && w.s.following() && w.s.a.GetOpId() == "" {
+		w.s.foreignChild, w.s.heldSnapshot = w.foreignChild(ctx, w.s.a, maintainEvery/2), w.heldSnapshot(ctx, w.s.f.versions)
 	}
 }
 
@@ -115,5 +131,6 @@ func (w *Worker) snapshotList() *tarnv1.SnapshotList {
 	}
 	list := w.pruner.List(s.a, *versions)
 	list.Round, list.Challenge, list.OtherData, list.ForeignChild = s.a.GetListRound(), s.challenge.number, s.challenge.otherData, s.foreignChild
+	list.HeldSnapshot = s.heldSnapshot
 	return list
 }

@@ -82,7 +82,7 @@ func (w *Worker) round(ctx context.Context) {
 		if act.kind == doIdle || act.kind == doRefuse {
 			w.recordRefusal(act)
 			w.lookForUsers(ctx)
-			w.lookForChildren(ctx)
+			w.lookForObstacles(ctx)
 			w.dropOldFailures(begun)
 			w.report()
 			// Retention runs after the report, so that it does not delay news of a received snapshot.

@@ -128,8 +128,8 @@ type episode struct {
 	// untied means that tarn's holds have been removed from the dataset that is being given back.
 	untied bool
 	// These are for the SnapshotList.
-	challenge    challenge
-	foreignChild string
+	challenge                  challenge
+	foreignChild, heldSnapshot string
 }
 
 // startsEpisode reports whether the assignment a, following old, begins a new episode.

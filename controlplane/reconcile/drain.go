@@ -74,7 +74,7 @@ func (l *layout) lastStep(rep *tarnv1.Replica) step {
 	case raftfsm.Mirrored(l.share.Share) || rep == l.owner && l.lost(rep):
 		return step{}
 	case rep == l.owner:
-		return cmp.Or(l.awaitChildren(rep), l.awaitLaggards(l.readyOnTarget(rep)))
+		return cmp.Or(l.awaitObstacles(rep), l.awaitLaggards(l.readyOnTarget(rep)))
 	}
 	s := l.prove(rep)
 	if s.action == actOrphan {

@@ -95,7 +95,8 @@ func workflows(t *testing.T, older bool) {
 			return nil
 		})
 	}
-	says(codeRefused, "host replace agent1 --by agent3", "was the dataset", "tarn replica unmanage")
+	why := map[bool]string{false: "@monday is held", true: "was the dataset"}[older]
+	says(codeRefused, "host replace agent1 --by agent3", why, "tarn replica unmanage")
 	says(0, "replica unmanage home/agent1 --wait")
 	says(0, "host replace agent1 --by agent3", "host agent1 removed")
 	says(0, "replica resync home/agent2 --wait")

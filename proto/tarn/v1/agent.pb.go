@@ -4023,7 +4023,9 @@ type SnapshotList struct {
 	// The dataset may have data of its own outside these snapshots.
 	OtherData bool `protobuf:"varint,6,opt,name=other_data,json=otherData,proto3" json:"other_data,omitempty"`
 	// A dataset below this one that is no replica, such as an excluded one.
-	ForeignChild  string `protobuf:"bytes,7,opt,name=foreign_child,json=foreignChild,proto3" json:"foreign_child,omitempty"`
+	ForeignChild string `protobuf:"bytes,7,opt,name=foreign_child,json=foreignChild,proto3" json:"foreign_child,omitempty"`
+	// A snapshot with a hold that is not tarn's, if the engine can list holds.
+	HeldSnapshot  string `protobuf:"bytes,8,opt,name=held_snapshot,json=heldSnapshot,proto3" json:"held_snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4103,6 +4105,13 @@ func (x *SnapshotList) GetOtherData() bool {
 func (x *SnapshotList) GetForeignChild() string {
 	if x != nil {
 		return x.ForeignChild
+	}
+	return ""
+}
+
+func (x *SnapshotList) GetHeldSnapshot() string {
+	if x != nil {
+		return x.HeldSnapshot
 	}
 	return ""
 }
@@ -6267,7 +6276,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\x12$\n" +
 	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\x12;\n" +
 	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\x12.\n" +
-	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\"\xe9\x02\n" +
+	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\"\x8e\x03\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
@@ -6276,7 +6285,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tchallenge\x18\x05 \x01(\x06R\tchallenge\x12\x1d\n" +
 	"\n" +
 	"other_data\x18\x06 \x01(\bR\totherData\x12#\n" +
-	"\rforeign_child\x18\a \x01(\tR\fforeignChild\x1aN\n" +
+	"\rforeign_child\x18\a \x01(\tR\fforeignChild\x12#\n" +
+	"\rheld_snapshot\x18\b \x01(\tR\fheldSnapshot\x1aN\n" +
 	"\fAwaitedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
 	"\x05value\x18\x02 \x01(\v2\x12.tarn.v1.StateListR\x05value:\x028\x01\"\x99\x01\n" +
