@@ -112,6 +112,7 @@ func (l *hostLease) endStandingIfRejected(ctx context.Context, err error) {
 	ofThisBoot := slices.ContainsFunc(l.Rights(false), func(r lease.Right) bool { return !r.Terms.AfterBoot })
 	if ofThisBoot || code != connect.CodeFailedPrecondition || l.refusedForGood() {
 		l.EndStanding(ctx)
+		l.saved.wake(false)
 		l.saved.changed.send()
 	}
 }
