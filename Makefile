@@ -131,6 +131,13 @@ bench-scale: build ## Real control-plane nodes with simulated hosts: HOSTS=1000 
 	go test -run '^$$' -bench Fleet -benchtime 1x -timeout 2h ./test/scale -args $(if $(HOSTS),-hosts $(HOSTS)) $(if $(REPLICAS),-replicas $(REPLICAS)) \
 	  $(if $(STRETCH),-stretch $(STRETCH))
 
+.PHONY: bench-pause
+bench-pause: ## The pause of a tree's promotion on the kernel's ZFS and NFS, beside plain commands: MEMBERS=30.
+	@test/install kernel
+	go test -c -o bin/pause/a.test ./test/addresses
+	TARN_VM_ICOUNT=1 test/vm/run -d bin/pause -t 7200 -m 5000 ./a.test -test.run '^$$' -test.bench TreePause -test.benchtime 1x \
+	  $(if $(MEMBERS),-members $(MEMBERS))
+
 .PHONY: bench-pair
 bench-pair: build ## Two servers: a large tree on the embedded storage, and idle datasets on the kernel's ZFS. EARLIER=PROGRAM
 	go test -run '^$$' -bench Tree -benchtime 1x -timeout 1h ./test/scale

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/replicate"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -16,11 +17,12 @@ import (
 type exportOrder struct {
 	workers  *workers
 	exported sync.Map // the ids of the replicas whose exports are in force, and writable
+	teams    sync.Map // a *replicate.Team for each group and pool
 }
 
 const (
-	// memberPatience is how long an export waits for those inside it.
-	memberPatience = 2 * time.Minute
+	// memberPatience is how long an export waits for those inside it. Each patience counts from the tree's last progress.
+	memberPatience = replicate.MemberPatience
 	// parentPatience is how long a suspension waits for those around it. It is short, because a lease may be ending.
 	parentPatience = time.Second
 	orderPoll      = 20 * time.Millisecond
@@ -37,7 +39,7 @@ func encloses(outer, inner *tarnv1.Assignment) bool {
 		(outer.GetTree() != nil || strings.HasPrefix(inner.GetPath(), outer.GetPath()+"/"))
 }
 
-// awaitMembers holds the first export of a replica back until those inside it are exported, or report an error.
+// awaitMembers holds the first export of a replica back until those inside it are exported, or are blocked.
 // It returns when the replica's lease is no longer held.
 func (o *exportOrder) awaitMembers(ctx context.Context, replicaID string, held func() bool) {
 	outer := o.workers.assignment(replicaID)
@@ -45,10 +47,10 @@ func (o *exportOrder) awaitMembers(ctx context.Context, replicaID string, held f
 		return
 	}
 	inner := slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(outer, as) })
-	o.await(ctx, memberPatience, inner, func(id string) bool {
+	o.await(ctx, o.teamOf(outer), memberPatience, inner, func(id string) bool {
 		as := o.workers.assignment(id)
 		served := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && hasClients(as.GetExports())
-		return served && !o.isExported(id) && o.workers.report(id).GetError() == nil && held()
+		return served && !o.isExported(id) && !o.isBlocked(as, replicaID) && held()
 	})
 }
 
@@ -59,15 +61,32 @@ func (o *exportOrder) awaitParents(ctx context.Context, replicaID string) {
 		return
 	}
 	outer := slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(as, inner) })
-	o.await(ctx, parentPatience, outer, o.isExported)
+	o.await(ctx, o.teamOf(inner), parentPatience, outer, o.isExported)
 }
 
-func (o *exportOrder) await(ctx context.Context, patience time.Duration, others []*tarnv1.Assignment, pending func(replicaID string) bool) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
+// teamOf returns the team of a replica's worker.
+func (o *exportOrder) teamOf(as *tarnv1.Assignment) *replicate.Team {
+	if as.GetGroupId() == "" {
+		return &replicate.Team{}
+	}
+	team, _ := o.teams.LoadOrStore([2]string{as.GetGroupId(), as.GetPool()}, &replicate.Team{})
+	return team.(*replicate.Team)
+}
+
+// isBlocked reports whether a member keeps failing, or lies in one that does and is not mounted.
+func (o *exportOrder) isBlocked(member *tarnv1.Assignment, outerID string) bool {
+	return slices.ContainsFunc(o.teamOf(member).Blocked(), func(id string) bool {
+		blocked := o.workers.assignment(id)
+		between := encloses(o.workers.assignment(outerID), blocked) && encloses(blocked, member)
+		return id == member.GetReplicaId() || between && o.workers.report(id).GetMountpoint() == ""
+	})
+}
+
+func (o *exportOrder) await(ctx context.Context, team *replicate.Team, patience time.Duration, others []*tarnv1.Assignment, pending func(replicaID string) bool) {
+	begun := time.Now()
 	for _, as := range others {
 		for pending(as.GetReplicaId()) {
-			if loop.Sleep(ctx, orderPoll) != nil {
+			if team.Stalled(begun) >= patience || loop.Sleep(ctx, orderPoll) != nil {
 				return
 			}
 		}

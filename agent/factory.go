@@ -74,6 +74,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c.Cadence, c.Inventory, c.Lease = cadence, f.pools.inventories[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, &f.order, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
+	c.Team = f.order.teamOf(as)
 	c.Pace, c.PoolGUID = f.turns.Pace(as.GetPool()), f.pools.Prepared(as.GetPool())
 	if f.offsite != nil {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }

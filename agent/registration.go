@@ -106,7 +106,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
 		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
-		arrivalFeature: true, proofFeature: true, pledgeFeature: true,
+		arrivalFeature: true, proofFeature: true, targetFeature: true, pledgeFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -138,6 +138,9 @@ const arrivalFeature = "recovery_check"
 
 // proofFeature is the capability to list snapshots for a removal, and to obey its check.
 const proofFeature = "removal_check"
+
+// targetFeature is the capability to report checked_op_id.
+const targetFeature = "target_check"
 
 // backupFeature is the capability that share types with tarn:backup=on require.
 const backupFeature = extraspec.BackupKey

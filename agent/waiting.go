@@ -19,7 +19,7 @@ const dismissEvery = 2 * time.Second
 func (a *Agent) dismissClients(ctx context.Context) error {
 	for compared, failing := uint64(0), false; loop.Sleep(ctx, dismissEvery) == nil; {
 		revision := a.workers.Revision()
-		if revision == compared && !failing || revision == 0 {
+		if revision == compared && !failing || revision == 0 || slices.ContainsFunc(a.workers.assignments(), a.awaitsTurn) {
 			continue
 		}
 		err := a.dismissExcept(ctx, a.workers.assignments)
@@ -29,6 +29,12 @@ func (a *Agent) dismissClients(ctx context.Context) error {
 		compared, failing = revision, err != nil
 	}
 	return nil
+}
+
+// awaitsTurn reports whether a replica's worker will soon dismiss its clients, with one command for a whole tree.
+func (a *Agent) awaitsTurn(as *tarnv1.Assignment) bool {
+	w := a.workers.worker(as.GetReplicaId())
+	return w != nil && w.AwaitsTurn()
 }
 
 // dismissExcept removes the waiting exports that none of the assignments may put back in force.

@@ -24,6 +24,7 @@ type batcher[R any] struct {
 	mu      sync.Mutex
 	waiting []*batchRequest[R]
 	running bool
+	began   time.Time // of the running batch
 }
 
 // batchRequest is one caller's names and their results.
@@ -52,6 +53,29 @@ func (t *batcher[R]) do(ctx context.Context, names ...string) ([]R, []error, err
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
+}
+
+// occupy makes requests wait until end is called, as if a batch ran. It does nothing unless the batcher is idle.
+func (t *batcher[R]) occupy(ctx context.Context) (end func(), idle bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if idle = !t.running; idle {
+		t.running, t.began = true, time.Now()
+	}
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.running = len(t.waiting) > 0; t.running {
+			go t.runBatches(context.WithoutCancel(ctx))
+		}
+	}, idle
+}
+
+// age returns the time since the last batch began.
+func (t *batcher[R]) age() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Since(t.began)
 }
 
 // runBatches runs batches until no request is waiting.
@@ -117,6 +141,7 @@ func (f *inFlight) gather(d time.Duration) {
 func (t *batcher[R]) next() []*batchRequest[R] {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.began = time.Now()
 	size, n := 0, 0
 	for n < len(t.waiting) {
 		for _, k := range t.waiting[n].names {

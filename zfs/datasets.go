@@ -166,14 +166,32 @@ func (h *Host) describe(ctx context.Context, s scope) ([]Dataset, error) {
 	return list, nil
 }
 
-// records runs zfs get once for each list of properties.
+// records reads lists of properties. A scope with one root may share its commands with others.
 func (h *Host) records(ctx context.Context, s scope, lists []string) (records []record, _ error) {
+	if err := h.allow(ctx, "get", s.roots...); err != nil {
+		return nil, err
+	}
+	if len(s.roots) != 1 || s.optional || s.below && !h.build.getTypes {
+		return h.listRecords(ctx, s, lists)
+	}
+	for _, props := range lists {
+		part, err := h.read(ctx, s.roots[0], props, s.below)
+		if err != nil {
+			return nil, err
+		}
+		records = append(records, part...)
+	}
+	return records, nil
+}
+
+// listRecords runs zfs get once for each list of properties.
+func (h *Host) listRecords(ctx context.Context, s scope, lists []string) (records []record, _ error) {
 	flags, names, err := h.targets(ctx, s)
 	if err != nil || len(names) == 0 {
 		return nil, err
 	}
 	for _, props := range lists {
-		out, err := h.runListing(ctx, "get", s, slices.Concat([]string{"-Hp", "-o", "name,property,value,source"}, flags, []string{props}, names)...)
+		out, err := h.runListing(ctx, "get", s, slices.Concat(recordFlags, flags, []string{props}, names)...)
 		if err != nil {
 			return nil, err
 		}
@@ -271,7 +289,7 @@ func (h *Host) propertyLists() []string {
 }
 
 // Set sets local property values: in one transaction if the version supports that, otherwise one by
-// one, native properties first.
+// one: native properties first, and readonly=off last.
 func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "set", &err)()
 	if err := h.allow(ctx, "set", name); err != nil {
@@ -284,6 +302,9 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) (e
 	if h.build.multiSet {
 		_, err := h.run(ctx, "set", name, append(append([]string{"set"}, options...), name)...)
 		return h.ignoreRemountError(ctx, name, props, err)
+	}
+	if i := slices.Index(options, PropReadOnly+"=off"); i >= 0 {
+		options = append(slices.Delete(options, i, i+1), PropReadOnly+"=off")
 	}
 	for _, o := range options {
 		if ctx.Err() == nil {
@@ -365,13 +386,9 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (map[strin
 	if len(props) == 0 {
 		return map[string]Property{}, nil
 	}
-	out, err := h.run(ctx, "get", name, "get", "-Hp", "-o", "name,property,value,source", strings.Join(props, ","), name)
+	records, err := h.read(ctx, name, strings.Join(slices.Sorted(slices.Values(props)), ","), false)
 	if err != nil {
 		return nil, err
-	}
-	records, err := parseRecords(string(out))
-	if err != nil {
-		return nil, parseError("get", name, err)
 	}
 	got := make(map[string]Property, len(records))
 	for _, r := range records {

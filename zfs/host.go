@@ -54,6 +54,8 @@ type Host struct {
 	listings batcher[[]Version]
 	// named batches concurrent calls of Named.
 	named batcher[Version]
+	// reads has a *batcher[[]record] for each readKind.
+	reads sync.Map
 	// present batches the checks whether the pool of a missing dataset is imported.
 	present batcher[bool]
 	// receiving counts the running receives. Each is followed by a listing, so batches wait for them.

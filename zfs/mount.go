@@ -44,6 +44,8 @@ func (h *Host) Unmount(ctx context.Context, name string, force bool) (err error)
 	}
 	if h.isFuse() {
 		err = h.unmountSettled(ctx, name)
+	} else if h.isReleased(ctx, name) {
+		return nil
 	} else {
 		args := []string{"unmount"}
 		if force {
@@ -71,21 +73,35 @@ func (h *Host) isUnmountedLegacy(ctx context.Context, name string, err error) bo
 	return lookErr == nil && !d.Mounted
 }
 
+// objsetStat returns the file that exists while the kernel has a filesystem open. OpenZFS 0.7 has none.
+func (h *Host) objsetStat(ctx context.Context, name string) (string, error) {
+	got, err := h.Get(ctx, name, "objsetid")
+	if id, unknown := strconv.ParseUint(got["objsetid"].Value, 10, 64); unknown == nil {
+		return fmt.Sprintf("%s%s/objset-0x%x", kstatDir, poolOf(name), id), nil
+	}
+	return "", err
+}
+
+// isReleased reports whether the kernel has certainly closed a filesystem, so that zfs unmount has nothing to do.
+func (h *Host) isReleased(ctx context.Context, name string) bool {
+	if at, err := mountsOf(name); err != nil || len(at) > 0 || !poolActive(poolOf(name)) {
+		return false
+	}
+	stat, _ := h.objsetStat(ctx, name) // zfs unmount reports a failure
+	_, err := os.Stat(stat)
+	return stat != "" && errors.Is(err, os.ErrNotExist)
+}
+
 // checkReleased returns ErrBusy if an unmounted filesystem is still in use through a detached mount or
 // in another mount namespace.
 func (h *Host) checkReleased(ctx context.Context, name string) error {
 	if h.isFuse() {
 		return h.detachedUsers(ctx, name)
 	}
-	got, err := h.Get(ctx, name, "objsetid")
-	if err != nil {
+	stat, err := h.objsetStat(ctx, name)
+	if stat == "" {
 		return err
 	}
-	id, err := strconv.ParseUint(got["objsetid"].Value, 10, 64)
-	if err != nil { // 0.7 has no such property
-		return nil //nolint:nilerr // and no such check
-	}
-	stat := fmt.Sprintf("%s%s/objset-0x%x", kstatDir, poolOf(name), id)
 	tick := time.Tick(10 * time.Millisecond)
 	for begun := time.Now(); ; {
 		if _, err := os.Stat(stat); err != nil {

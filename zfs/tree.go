@@ -17,8 +17,13 @@ import (
 type Mounted struct{ Dataset, Dir string }
 
 // Mounts returns the ZFS mounts of this process's namespace, inner ones before those that contain them.
-func Mounts() (all []Mounted) {
+func Mounts() []Mounted {
 	table, _ := mounts.Read() // an unreadable table has no mounts
+	return MountsIn(table)
+}
+
+// MountsIn is Mounts for a table that has been read already.
+func MountsIn(table mounts.Table) (all []Mounted) {
 	for _, m := range zfsMounts(table, func(*mounts.Mount) bool { return true }) {
 		all = append(all, Mounted{m.dataset, m.dir})
 	}
@@ -31,10 +36,10 @@ func Mounts() (all []Mounted) {
 //
 // zfs-fuse mounts by name only. There a link that appears between the check and the mount is noticed
 // afterwards, and the mount is undone.
-func (h *Host) MountWithoutLinks(ctx context.Context, name string) error {
-	d, err := h.Dataset(ctx, name)
-	if err != nil || d.Mounted {
-		return err
+func (h *Host) MountWithoutLinks(ctx context.Context, d Dataset) error {
+	name := d.Name
+	if slices.Contains(MountedAt(name), d.Mountpoint) {
+		return nil
 	}
 	dir, err := openWithoutLinks(d.Mountpoint)
 	if err != nil {
@@ -55,7 +60,7 @@ func (h *Host) MountWithoutLinks(ctx context.Context, name string) error {
 // mountAt mounts a filesystem of the kernel's ZFS on an open directory, with the flags that zfs mount
 // derives from its properties.
 func (h *Host) mountAt(ctx context.Context, d Dataset, dir int) error {
-	got, err := h.Get(ctx, d.Name, PropSetuid, PropDevices, "exec", PropATime, "relatime")
+	got, err := h.Get(ctx, d.Name, PropSetuid, PropDevices, "exec", PropATime, "relatime", PropReadOnly)
 	if err != nil {
 		return err
 	}
@@ -68,7 +73,7 @@ func (h *Host) mountAt(ctx context.Context, d Dataset, dir int) error {
 	if flags&unix.MS_NOATIME == 0 && got["relatime"].Value == "off" {
 		flags |= unix.MS_STRICTATIME
 	}
-	if d.ReadOnly {
+	if got[PropReadOnly].Value != "off" {
 		flags |= unix.MS_RDONLY
 	}
 	if err := unix.Mount(d.Name, "/proc/self/fd/"+strconv.Itoa(dir), "zfs", flags, ""); err != nil {

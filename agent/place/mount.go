@@ -12,7 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"tarn/internal/loop"
+	"golang.org/x/sys/unix"
+
+	"tarn/internal/mounts"
 	"tarn/zfs"
 )
 
@@ -27,14 +29,14 @@ const (
 // await waits until blocker returns no dataset. state is the one that the dataset has yet to reach.
 func (s *Store) await(ctx context.Context, state string, blocker func([]zfs.Mounted) string) error {
 	for end := time.Now().Add(waitTime); !s.cfg.NoPaths; {
-		name := blocker(zfs.Mounts())
+		name := blocker(s.turns.mounts())
 		if name == "" {
 			break
 		}
 		if time.Now().After(end) {
 			return refusef("it waits until %s is %s", name, state)
 		}
-		if loop.Sleep(ctx, waitPause) != nil {
+		if s.turns.await(ctx, name) != nil {
 			return ctx.Err()
 		}
 	}
@@ -76,14 +78,17 @@ func (s *Store) awaitMounts(ctx context.Context, p Place) error {
 
 // linkFreeMounter is an Engine whose datasets can have mountpoints inside each other.
 type linkFreeMounter interface {
-	MountWithoutLinks(ctx context.Context, name string) error
+	MountWithoutLinks(ctx context.Context, d zfs.Dataset) error
 }
 
-func (s *Store) mountDataset(ctx context.Context, name string, nested bool) error {
-	if engine, ok := s.cfg.Engine.(linkFreeMounter); ok && nested {
-		return engine.MountWithoutLinks(ctx, name)
+func (s *Store) mountDataset(ctx context.Context, d zfs.Dataset, nested bool) error {
+	defer s.turns.announce(d.Name)
+	if engine, ok := s.cfg.Engine.(linkFreeMounter); ok && nested && !d.Mounted {
+		return engine.MountWithoutLinks(ctx, d)
+	} else if ok && nested {
+		return nil
 	}
-	return s.cfg.Engine.Mount(ctx, name)
+	return s.cfg.Engine.Mount(ctx, d.Name)
 }
 
 // claimed returns a member's dataset and the file systems below it. It fails unless that is the one that was
@@ -145,7 +150,7 @@ func (s *Store) mountBeneath(ctx context.Context, r Record, nested bool, list []
 	if !list[0].Mounted && !s.cfg.NoPaths {
 		s.sweepBelow(r, nested)
 	}
-	return s.mountDataset(ctx, r.Dataset, nested)
+	return s.mountDataset(ctx, list[0], nested)
 }
 
 // sweepBelow removes the empty directories inside the mountpoint of a record. ZFS leaves them when it
@@ -249,7 +254,7 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 				at = m.Dir
 			}
 		}
-		return slices.DeleteFunc(mounts, func(m zfs.Mounted) bool {
+		return slices.DeleteFunc(slices.Clone(mounts), func(m zfs.Mounted) bool {
 			return !strings.HasPrefix(m.Dataset, r.Dataset+"/") && (at == "" || !members[m.Dataset] || !strings.HasPrefix(m.Dir, at+"/"))
 		})
 	}
@@ -279,6 +284,18 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 	}
 	if err == nil && spared {
 		unmountAlone(r.Dataset)
+	} else if err == nil && !s.cfg.NoPaths {
+		unmountDirectly(r)
 	}
+	s.turns.announce(r.Dataset)
 	return err
+}
+
+// unmountDirectly unmounts a member of the kernel's ZFS without a process. zfs unmount would also remove the
+// mountpoint, which changes the parent, and read all exports again.
+func unmountDirectly(r Record) {
+	table, _ := mounts.Current()
+	if m, _ := table.At(r.mountpoint()); m.Type == "zfs" && m.Source == r.Dataset {
+		_ = unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) // zfs unmount reports a failure
+	}
 }

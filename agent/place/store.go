@@ -98,6 +98,7 @@ type Store struct {
 	change sync.Mutex               // serializes claims and releases
 	replay sync.Mutex               // serializes the mounts of Replay
 	all    atomic.Pointer[contents] // replaced, never modified
+	turns  turns
 	// sources are the places of kind Source, by replica. They are kept apart, so that no check of the others accepts them.
 	sources atomic.Pointer[sources]
 }

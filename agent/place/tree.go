@@ -29,7 +29,7 @@ const (
 	// Replay mounts and unmounts a member, also while those above it are not mounted.
 	Replay Op = "replay"
 	// Clear waits until no member is mounted below a member, and unmounts the other datasets there, unless they
-	// were spared. If some were, it unmounts the member, too.
+	// were spared. On the kernel's ZFS it then tries to unmount the member.
 	Clear Op = "clear"
 	// AwaitMounts waits until all members of Place.Tree are mounted.
 	AwaitMounts Op = "await"

@@ -32,7 +32,6 @@ const (
 	doUnexport        kind = "unexport"
 	doPull            kind = "pull"
 	doPullStaging     kind = "pull everything"
-	doHoldLast        kind = "hold received snapshot"
 	doReadLog         kind = "read intent log"
 	doSealHead        kind = "snapshot diverged head"
 	doPutAside        kind = "put aside"
@@ -80,8 +79,8 @@ type action struct {
 	kind kind
 	// marks are the marks that doMark sets.
 	marks inventory.Marks
-	// readOnly makes doExport export read-only.
-	readOnly bool
+	// readOnly makes doExport export read-only. It and writable make doMark set that property, too.
+	readOnly, writable bool
 	// want is the snapshot that doPullStaging pulls for a share created from a snapshot.
 	want zfs.GUID
 	// err and code explain doRefuse.

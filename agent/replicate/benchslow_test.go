@@ -120,7 +120,7 @@ func BenchmarkZFSSlowRetention(b *testing.B) {
 }
 
 // BenchmarkZFSSlowPromotion is a planned promotion on slow disks, from the order to stop until the new owner
-// accepts writes. txgs are those of the old owner until it has stopped, and those of the new one.
+// accepts writes. txgs are those of both hosts in that time.
 func BenchmarkZFSSlowPromotion(b *testing.B) {
 	needKernel(b)
 	var count spawns
@@ -135,12 +135,8 @@ func BenchmarkZFSSlowPromotion(b *testing.B) {
 		r.round(r.heads())
 		r.settle()
 		count.reset()
-		var final uint64
 		var old, next float64
-		took = append(took, timed(func() {
-			old, _ = r.txgsOf(func() { final = r.demote() })
-			_, next = r.txgsOf(func() { r.activate(final) })
-		}))
+		took = append(took, timed(func() { old, next = r.txgsOf(func() { r.activate(r.demote()) }) }))
 		txgs += old + next
 		b.Logf("transaction groups: %v and %v; processes: %v", old, next, count.reset())
 		bench(b, shell(b.Context(), "zinject -c all"))
@@ -164,6 +160,7 @@ func (r *rig) reassign(h *rigHost, change func(*tarnv1.Assignment)) *Worker {
 
 // demote stops the owner of the first share, and returns its final snapshot.
 func (r *rig) demote() (final uint64) {
+	r.reassign(r.z, func(a *tarnv1.Assignment) { a.OpId = "op" })
 	old := r.reassign(r.a, func(a *tarnv1.Assignment) { a.Role, a.OpId = tarnv1.Role_ROLE_FENCED, "op" })
 	r.until(func() bool { final = old.Report().GetDemoteAck().GetHeadGuid(); return final != 0 })
 	return final
@@ -175,7 +172,7 @@ func (r *rig) activate(final uint64) {
 	r.until(func() bool { return next.Report().GetHeadGuid() == final && next.Report().GetReady() })
 	r.z.lease.set(2)
 	r.reassign(r.z, func(a *tarnv1.Assignment) {
-		a.Role, a.Epoch, a.Source, a.FinalGuid = tarnv1.Role_ROLE_ACTIVE, 2, nil, 0
+		a.Role, a.Epoch, a.Source, a.FinalGuid, a.OpId = tarnv1.Role_ROLE_ACTIVE, 2, nil, 0, ""
 		a.Peers = []*tarnv1.Peer{{ReplicaId: r.replica[0][0], HostId: r.a.id}}
 	})
 	r.until(func() bool { return next.Report().GetWritable() })

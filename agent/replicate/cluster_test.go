@@ -40,6 +40,9 @@ const (
 
 // cluster is a set of hosts that replicate to each other over real mTLS.
 type cluster struct {
+	// reusesHead is that of the assignments of demote.
+	reusesHead bool
+
 	t     *testing.T
 	share string
 	hosts []*testHost

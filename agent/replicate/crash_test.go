@@ -137,13 +137,18 @@ func realStride() int {
 }
 
 func crashesOfAPlannedMove(t *testing.T, on maker, points crashes) {
+	t.Run("final snapshot", func(t *testing.T) { crashesOfADemotion(t, on, points, false) })
+	t.Run("reused head", func(t *testing.T) { crashesOfADemotion(t, on, points, true) })
+}
+
+func crashesOfADemotion(t *testing.T, on maker, points crashes, reusesHead bool) {
 	points.each(t, func(t *testing.T, at crash) *atomic.Bool {
 		c, a, b := pairOn(t, on)
 		a.write("data\n")
 		c.until("in sync", inSync(a, b))
 		dead := a.dieAt(at)
 		f := a.assignment(tarnv1.Role_ROLE_FENCED, 1)
-		f.OpId, f.Peers = "op", a.peers()
+		f.OpId, f.Peers, f.ReusesHead, c.reusesHead = "op", a.peers(), reusesHead, reusesHead
 		a.assign(f)
 		acked := func() bool { return a.report().GetDemoteAck().GetOpId() == "op" }
 		c.recover(a, dead.Load, acked)

@@ -1,37 +1,34 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/naming"
+	"tarn/zfs"
 )
 
-// finalSnapshot takes and holds the snapshot that ends an owner's epoch and contains everything
-// written in it. The dataset is already unmounted and read-only. Because clients are waiting,
-// releasing the older tarn.last holds is left to retention.
+// finalSnapshot takes the snapshot that ends an owner's epoch and contains everything written in it. The dataset is
+// already unmounted. The snapshot needs no hold, because a fenced replica runs no retention.
 func (w *Worker) finalSnapshot(ctx context.Context) error {
-	if err := w.readLog(ctx); err != nil {
+	if err := w.readLog(ctx); err != nil || w.s.final() {
 		return err
 	}
-	f := &w.s.f
-	name := w.s.head().Name
-	if !naming.IsFinal(name, w.s.a.GetEpoch()) || f.ds.Written > 0 {
-		name = w.unusedSnapshotName(naming.Final(w.s.a.GetEpoch(), time.Now()))
-		if err := w.cfg.Engine.Snapshot(ctx, w.l.dataset()+"@"+name); err != nil {
-			return err
-		}
-	}
-	if err := w.cfg.Engine.Hold(ctx, naming.HoldLast+w.cfg.ReplicaID, w.l.dataset()+"@"+name); err != nil {
+	s := &w.s
+	name := w.l.dataset() + "@" + w.unusedSnapshotName(naming.Final(s.a.GetEpoch(), time.Now()))
+	s.froze, s.previous = s.f.ds.Written, s.f.versions.Newest().GUID
+	if err := w.cfg.Team.snapshot(ctx, w, name); err != nil {
 		return err
 	}
-	if err := w.listVersions(ctx); err != nil {
-		return fmt.Errorf("read final snapshot back: %w", err)
+	asked := catalog.Now()
+	found, err := w.cfg.Engine.Named(ctx, name)
+	if err != nil || found[0].GUID == 0 || !w.catalog.Add(asked, found[0]) {
+		return fmt.Errorf("read final snapshot back: %w", cmp.Or(err, zfs.ErrNotExist))
 	}
-	v, _ := f.versions.Named(name)
-	w.s.heldLast = v.GUID
-	w.s.heldOlder = len(w.s.heldBefore()) > 0
+	s.f.versions, s.f.ds.Written = w.catalog.Versions(), 0
 	return nil
 }
 

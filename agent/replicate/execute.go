@@ -30,6 +30,8 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.stopTarget(ctx)
 	case doClaim:
 		return w.claim(ctx)
+	case doFinal:
+		return w.finalSnapshot(ctx)
 	case doRoot:
 		return w.setRoot(ctx)
 	case doAskProperties:
@@ -74,8 +76,6 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return err
 	case doLoadKey:
 		return w.loadKey(ctx)
-	case doHoldLast:
-		return w.holdLast(ctx)
 	case doReadLog:
 		return w.readLog(ctx)
 	case doSealHead:
@@ -88,8 +88,6 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return e.Promote(ctx, w.l.dataset())
 	case doFinishAside:
 		return w.finishAside(ctx)
-	case doFinal:
-		return w.finalSnapshot(ctx)
 	case doDropMountUnit:
 		return w.dropMountUnit(ctx)
 	case doNote:
@@ -171,7 +169,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		}
 		ds.Mounted, w.s.released = false, true
 		w.mountSeen()
-		w.stale = true // the count of written bytes is final only after the unmount
+		w.s.touched = true // the count of written bytes is final only after the unmount
 	case doWritable, doReadOnly:
 		value := off
 		if a.kind == doReadOnly {
@@ -184,7 +182,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		// zfs-fuse counts the last written bytes only with the next transaction group, for which this has waited.
 		w.stale = w.stale || ds.ReadOnly && w.s.f.marks.Role == inventory.RolePrimary && w.s.a.GetRole() != tarnv1.Role_ROLE_FENCED
 	case doMark:
-		return w.mark(ctx, a.marks)
+		return w.mark(ctx, a)
 	case doKeepFlags:
 		if err := w.cfg.Engine.Set(ctx, name, map[string]string{naming.MarkFlags: w.s.flags}); err != nil {
 			return err
@@ -198,8 +196,13 @@ func (w *Worker) change(ctx context.Context, a action) error {
 
 // mark sets the dataset's marks. In the same call it opens or closes the period in tarn:received, if
 // the dataset starts to follow another replica or becomes the owner.
-func (w *Worker) mark(ctx context.Context, m inventory.Marks) error {
-	f, props := &w.s.f, m.Properties()
+func (w *Worker) mark(ctx context.Context, a action) error {
+	f, m, props := &w.s.f, a.marks, a.marks.Properties()
+	if a.readOnly {
+		props[zfs.PropReadOnly] = on
+	} else if a.writable {
+		props[zfs.PropReadOnly] = off
+	}
 	received := f.received
 	switch last := f.versions.Newest().CreateTXG; {
 	case m.Role == inventory.RoleReplica && m.Op == "":
@@ -213,7 +216,8 @@ func (w *Worker) mark(ctx context.Context, m inventory.Marks) error {
 	if err := w.cfg.Engine.Set(ctx, w.l.dataset(), props); err != nil {
 		return err
 	}
-	f.marks, f.received = m, received
+	f.marks, f.received, f.ds.ReadOnly = m, received, a.readOnly || f.ds.ReadOnly && !a.writable
+	w.s.touched = w.s.touched || demotes(w.s.a) // the count of written bytes is certain only after a transaction group
 	return nil
 }
 
@@ -250,7 +254,11 @@ func (w *Worker) setQuota(ctx context.Context, name string) error {
 		return nil
 	}
 	want := w.s.a.GetSizeGib() * gib
-	err := w.cfg.Engine.Set(ctx, name, limited(want))
+	props := limited(want)
+	if w.s.f.ds.Quota == 0 { // each quota takes a transaction group of its own
+		delete(props, zfs.PropQuota)
+	}
+	err := w.cfg.Engine.Set(ctx, name, props)
 	if errors.Is(err, zfs.ErrNoSpace) || errors.Is(err, zfs.ErrQuota) {
 		w.s.sizeRefused = want
 		return nil

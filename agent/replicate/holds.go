@@ -35,11 +35,7 @@ func (w *Worker) holdLast(ctx context.Context) error {
 		return err
 	}
 	w.s.heldLast = newest.GUID
-	if err := w.releaseReceipts(ctx); err != nil {
-		return err
-	}
-	w.stale = false
-	return nil
+	return w.releaseReceipts(ctx)
 }
 
 // releaseReceipts releases the tarn.last hold from all snapshots except heldLast. Not every engine can

@@ -45,7 +45,7 @@ type pruned struct {
 // has no other action to perform.
 func (w *Worker) maintain(ctx context.Context) bool {
 	f, now := &w.s.f, time.Now()
-	if !w.retains() || w.backingOff(doPrune) {
+	if !w.retains() || w.inPause() || w.backingOff(doPrune) {
 		return false
 	}
 	pile := len(f.versions)-w.upkeep.pruned.count >= pruneAfter*w.leisure() || w.s.heldOlder

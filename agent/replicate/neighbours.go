@@ -51,6 +51,11 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	return t, true
 }
 
+func (w *Worker) isTracked() bool {
+	_, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
+	return ok
+}
+
 func peerHosts(a *tarnv1.Assignment) []string {
 	var hosts []string
 	for _, p := range a.GetPeers() {
@@ -114,13 +119,14 @@ func (w *Worker) lostMount(lasted time.Duration) {
 // pull it, and likewise the head of an off-site replica in a recovery. For any other replica it withdraws the board's entry.
 func (w *Worker) publishFinal() {
 	a, n := w.s.a, w.s.head()
-	if !w.s.acked() && !w.s.inRecovery() || n.GUID == 0 {
+	early := w.s.stopped() && naming.IsFinal(n.Name, a.GetEpoch()) && w.s.final() // the stream need not wait for the marks
+	if !early && !w.s.acked() && !w.s.inRecovery() || n.GUID == 0 {
 		w.cfg.Board.Withdraw(w.cfg.ReplicaID)
 		return
 	}
 	w.cfg.Board.Publish(stream.Head{
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Epoch: a.GetEpoch(), GUID: n.GUID, Created: n.Creation,
-		Frozen: true, Peers: peerHosts(a),
+		Frozen: true, Froze: w.s.froze, Previous: w.s.previous, Peers: peerHosts(a),
 	})
 }
 

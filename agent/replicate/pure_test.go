@@ -146,7 +146,7 @@ func TestStep(t *testing.T) {
 		}), doFinishAside},
 		{"cloned: promote", stateFor(secondary, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"}; s.f.ds.Origin = "p/x@c" }), doPromote},
 		{"promoted: record", stateFor(secondary, 3, replica, func(s *state) { s.f.moved = &zfs.Dataset{Name: "p/x"} }), doFinishAside},
-		{"received and promised but not held", stateFor(secondary, 3, replica, func(s *state) { s.heldLast, s.a.FinalGuid = 0, 1 }), doHoldLast},
+		{"the final snapshot is held after the pause", stateFor(secondary, 3, replica, func(s *state) { s.heldLast, s.a.FinalGuid = 0, 1 }), doIdle},
 		{"received but not held: retention's", stateFor(secondary, 3, replica, func(s *state) { s.heldLast = 0 }), doIdle},
 		{"news", stateFor(secondary, 3, replica, func(s *state) { s.wantPull = true }), doPull},
 		{"one pull at a time", stateFor(secondary, 3, replica, func(s *state) { s.wantPull, s.pulling = true, true }), doIdle},
@@ -158,7 +158,19 @@ func TestStep(t *testing.T) {
 		{"missing, and home is lost: wait", stateFor(secondary, 3, replica, func(s *state) { s.f, s.a.Offsite, s.a.Source = facts{}, &tarnv1.Offsite{}, nil }), doIdle},
 		{"demotion: out of reach", stateFor(fenced, 3, primary, func(s *state) { s.export = nil; s.f.ds.Mounted = true }), doUnexport},
 		{"demotion: unmount", stateFor(fenced, 3, primary, func(s *state) { s.f.ds.Mounted = true }), doUnmount},
-		{"demotion: read-only", stateFor(fenced, 3, primary, func(s *state) { s.f.ds.ReadOnly = false }), doReadOnly},
+		{"demotion: read-only before the log is read", stateFor(fenced, 3, primary, func(s *state) { s.f.ds.ReadOnly, s.opened = false, false }), doReadOnly},
+		{"demotion: read-only if the snapshot fails", stateFor(fenced, 3, primary, func(s *state) {
+			s.f.ds.ReadOnly, s.backoff = false, func(k kind) bool { return k == doFinal }
+		}), doReadOnly},
+		{"demotion: an unchanged head is final", unchangedOwner(func(*state) {}), doMark},
+		{"demotion: not for a target that checks nothing", unchangedOwner(func(s *state) { s.a.ReusesHead = false }), doFinal},
+		{"demotion: not before the log is read", unchangedOwner(func(s *state) { s.opened = false }), doFinal},
+		{"demotion: the log is read even after a final snapshot", unchangedOwner(func(s *state) {
+			s.opened, s.f.versions[0].Name, s.f.ds.Mountpoint = false, "tarn-final-3", "/p/r"
+		}), doFinal},
+		{"demotion: not with a key", unchangedOwner(func(s *state) { s.f.ds.Encrypted = true }), doFinal},
+		{"demotion: not if writes are unknown", unchangedOwner(func(s *state) { s.f.ds.Written = -1 }), doFinal},
+		{"demotion: not another tool's", unchangedOwner(func(s *state) { s.f.versions[0].Name = "daily" }), doFinal},
 		{"demotion: final snapshot", stateFor(fenced, 3, primary, nil), doFinal},
 		{"demotion: written after the final snapshot", stateFor(fenced, 3, primary, func(s *state) {
 			s.f.versions[0].Name, s.f.ds.Written = "tarn-final-3", 1
@@ -234,4 +246,11 @@ func TestSlowRoundsEnd(t *testing.T) {
 	if w.backingOff(doUnmount) {
 		t.Error("the next round does not try again")
 	}
+}
+
+func unchangedOwner(change func(*state)) *state {
+	return stateFor(tarnv1.Role_ROLE_FENCED, 3, inventory.Marks{Role: inventory.RolePrimary, Epoch: 3}, func(s *state) {
+		s.a.ReusesHead, s.f.versions[0].Name = true, naming.Replication("s", 3, 1, time.Time{})
+		change(s)
+	})
 }

@@ -19,6 +19,25 @@ import (
 	"tarn/zfs"
 )
 
+// renewFacts reads the facts that may have changed. Unless they are stale, that is only the dataset, as long as it is the
+// same one with the same newest snapshot.
+func (w *Worker) renewFacts(ctx context.Context) (facts, error) {
+	f := w.s.f
+	if w.stale || f.ds == nil || f.astray {
+		return w.readFacts(ctx, w.l)
+	}
+	d, err := w.cfg.Engine.Dataset(ctx, w.l.dataset())
+	if err != nil || d.GUID != f.ds.GUID || d.Mounted != f.ds.Mounted || d.ResumeToken != f.ds.ResumeToken || inventory.MarksOf(d) != f.marks ||
+		!d.Mounted && len(zfs.MountedAt(d.Name)) > 0 {
+		return w.readFacts(ctx, w.l)
+	}
+	if f.ds = &d; d.Newest == "" || d.Newest != f.versions.Newest().Name { // zfs-fuse does not name it
+		f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, d.Name)
+	}
+	w.stale = err != nil
+	return f, err
+}
+
 // readFacts reads all facts about the replica from the storage.
 func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	var f facts

@@ -49,6 +49,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides), Damaged: w.s.damage != nil,
 		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use.found,
 		DifferingProperties: w.s.differing(), EarlyPruning: w.upkeep.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
+		CheckedOpId: w.checkedOp(),
 	}
 	if f.ds != nil && !w.s.gone && (w.s.own() || !w.s.inPlace()) {
 		w.describe(r)
@@ -243,7 +244,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	var worst *failure
 	var of kind
 	for k, f := range w.failures {
-		if !f.tolerated() && (worst == nil || f.since.Before(worst.since)) {
+		if !w.tolerates(f) && (worst == nil || f.since.Before(worst.since)) {
 			worst, of = f, k
 		}
 	}

@@ -48,11 +48,18 @@ func activeRules(s *state) []rule {
 		must(s.token(), do(doAbort)),
 		encryptionRule(s),
 		must(f.marks.Role != inventory.RolePrimary && !s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoBase)),
-		must(f.marks.Role != inventory.RolePrimary || f.marks.Epoch < epoch, s.marksFor(inventory.RolePrimary, epoch, "")),
+		must(f.marks.Role != inventory.RolePrimary || f.marks.Epoch < epoch, s.markAsOwner()),
 		may(s.unlisted && len(unnotedPeers(*f.ds, peerReplicas(s.a))) > 0, do(doNotePeers)),
 		may(s.needsResize(), do(doQuota)),
 	)
 	return append(append(rules, loadKeyRules(s)...), serveRules(s)...)
+}
+
+// markAsOwner returns the action that marks the dataset as the owner's. It also makes it writable if serveRules would.
+func (s *state) markAsOwner() action {
+	a := s.marksFor(inventory.RolePrimary, s.a.GetEpoch(), "")
+	a.writable = s.lease && s.f.ds.ReadOnly && !s.locked() && !s.unclaimed() && !s.hasMountUnit()
+	return a
 }
 
 // serveRules returns the rules that make an active replica writable, mounted and exported.
@@ -155,7 +162,6 @@ func secondaryRules(s *state) []rule {
 	rules := append(rejoinRules(s),
 		must(empty, s.rebaseTo(new(zfs.GUID))),
 		must(f.marks.Role != inventory.RoleReplica || f.marks.Epoch < epoch || !f.received.Lasting(), s.marksFor(inventory.RoleReplica, epoch, "")),
-		must(s.headUnheld() && s.headIsFinal(), do(doHoldLast)),
 		encryptionRule(s),
 	)
 	return append(append(rules, leftoverRules(s)...), followRules(s)...)
@@ -185,8 +191,7 @@ func leftoverRules(s *state) []rule {
 	}
 }
 
-// headIsFinal reports whether the head is the final snapshot of a promotion, which must be held at once.
-// Otherwise retention holds the last received snapshot before it removes anything.
+// headIsFinal reports whether the head is the final snapshot of a promotion.
 func (s *state) headIsFinal() bool {
 	final := zfs.GUID(s.a.GetFinalGuid())
 	return final != 0 && s.head().GUID == final
@@ -253,19 +258,24 @@ func fencedRules(s *state) []rule {
 			may(f.ds.Mounted, do(doUnmount)),
 		}
 	}
+	floor.readOnly = !f.ds.ReadOnly
 	return []rule{
 		must(s.reachable(), do(doUnexport)),
 		must(s.open(), do(doUnmount)),
-		must(!f.ds.ReadOnly, do(doReadOnly)),
+		// Otherwise the marks bring readonly=on along, which saves a transaction group.
+		must(!f.ds.ReadOnly && (!s.opened || s.markedFenced() || s.backoff(doFinal) || s.backoff(doMark)), do(doReadOnly)),
 		may(s.markedFenced() && s.unexamined(), do(doExamineTail)),
-		must(!s.final(), do(doFinal)),
+		must(!s.final() || s.canReplayLog(), do(doFinal)),
 		must(!s.markedFenced(), floor),
 	}
 }
 
-// final reports whether the head is the epoch's final snapshot, is held, and has no writes after it.
+// final reports whether the head is the epoch's final snapshot, and has no writes after it. The head of an unchanged
+// dataset serves as that, unless a stream has to carry a changed key.
 func (s *state) final() bool {
-	return naming.IsFinal(s.head().Name, s.a.GetEpoch()) && s.f.ds.Written <= 0 && s.heldLast == s.head().GUID
+	name := s.head().Name
+	reused := s.markedFenced() || s.a.GetReusesHead() && s.opened && !s.f.ds.Encrypted
+	return naming.IsFinal(name, s.a.GetEpoch()) && s.f.ds.Written <= 0 || reused && naming.IsReplication(name) && s.f.ds.Written == 0
 }
 
 // acked reports whether this replica has completed its demotion or seal, so that the report may
@@ -277,12 +287,12 @@ func (s *state) acked() bool {
 	if s.a.GetSeal() {
 		return s.f.ds == nil && s.f.away == "" || s.markedFenced() && !s.token()
 	}
-	return s.stopped() && s.final() && s.markedFenced()
+	return s.stopped() && s.f.ds.ReadOnly && !s.touched && s.final() && s.markedFenced()
 }
 
-// stopped reports whether a demotion has done all that the dead-man would do.
+// stopped reports whether a demotion has ended all access to the dataset, as a boot would.
 func (s *state) stopped() bool {
-	return s.a.GetRole() == tarnv1.Role_ROLE_FENCED && s.f.ds != nil && !s.reachable() && !s.open() && s.f.ds.ReadOnly
+	return s.a.GetRole() == tarnv1.Role_ROLE_FENCED && s.f.ds != nil && !s.reachable() && !s.open() && (s.f.ds.ReadOnly || !s.mountBlocked())
 }
 
 // deleteRules returns the rules that remove a replica from this host. Divergent copies are kept.

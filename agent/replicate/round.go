@@ -44,6 +44,8 @@ func (w *Worker) Run(ctx context.Context) error {
 func (w *Worker) leave() {
 	w.stopPull()
 	w.leaveTurns()
+	w.cfg.Team.enter(w, outside)
+	w.cfg.Team.block(w.cfg.ReplicaID, time.Time{})
 	w.unfollow()
 	w.cfg.Cadence.Remove(w.cfg.ReplicaID)
 	w.cfg.Board.Withdraw(w.cfg.ReplicaID)
@@ -55,12 +57,13 @@ func (w *Worker) round(ctx context.Context) {
 	w.begun = begun
 	for ctx.Err() == nil {
 		w.loadAssignment()
-		if w.s.a == nil {
+		if w.s.a == nil || w.awaitTurn() {
 			return
 		}
 		if err := w.refresh(ctx); err != nil {
 			w.failed(doIdle, err)
 			w.leaveTurns()
+			w.tellTeam()
 			w.report()
 			return
 		}
@@ -69,21 +72,21 @@ func (w *Worker) round(ctx context.Context) {
 		w.watchKey()
 		w.takeListing()
 		w.noteDamage()
+		w.s.starting = w.cfg.Team.starts(w)
 		w.updateNeighbours()
 		w.finishResync()
 		w.giveUpRevert()
 		w.awaitSurvey()
 		w.s.renewChallenge(time.Now())
 		w.s.uncopiedMembers = w.uncopiedMembers.Load()
-		if w.s.stopped() && w.cfg.Stopped != nil {
-			w.cfg.Stopped(w.s.a)
-		}
+		w.tellStopped()
 		act := w.next()
 		if act.kind == doIdle || act.kind == doRefuse {
 			w.recordRefusal(act)
 			w.lookForUsers(ctx)
 			w.lookForObstacles(ctx)
 			w.dropOldFailures(begun)
+			w.tellTeam()
 			w.report()
 			// Retention runs after the report, so that it does not delay news of a received snapshot.
 			if w.maintain(ctx) {
@@ -153,11 +156,14 @@ func (s *state) mayCome(old *tarnv1.Assignment) bool {
 func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	w.stopPull()
 	w.unfollow()
-	w.s.episode = episode{wantPull: true, begun: time.Now()}
+	w.s.episode = episode{wantPull: true, begun: time.Now(), touched: true, turn: time.Now().Add(w.s.turnPatience(old))}
 	if old.GetRole() != w.s.a.GetRole() { // an administrator may change the properties of an active replica
 		w.s.props = shareProperties{base: w.s.props.base, aliases: map[properties.Alias]bool{}}
 	}
-	w.seek, w.stale = w.seek || w.s.a.GetEstablished(), true
+	if w.s.isTarget() { // it may get no stream, which would check both
+		w.compare, w.s.props.ask = true, true
+	}
+	w.seek, w.stale = w.seek || w.s.a.GetEstablished(), w.stale || firstStage(w.s.a, old) == outside && !w.s.isTarget()
 	w.mu.Lock()
 	w.view.clock.reset()
 	w.mu.Unlock()
@@ -170,20 +176,22 @@ func (w *Worker) refresh(ctx context.Context) error {
 	had := w.s.lease
 	w.s.held = a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch())
 	w.s.lease = w.s.held && !a.GetPaused()
-	w.stale = w.stale || w.s.inPlace() && had != w.s.lease // another dataset may have its name by now
+	if had != w.s.lease {
+		w.s.done, w.s.touched = nil, w.s.touched || w.s.inPlace() // another dataset may have its name by now
+	}
 	comparing := w.compare && !w.s.pulling
-	w.stale = w.stale || w.keyDue(time.Now())
+	w.stale = w.stale || w.keyDue(time.Now()) || comparing && !w.s.touched
 	w.askCatalog()
-	if !w.stale && !comparing || w.s.gone {
+	if !w.stale && !w.s.touched || w.s.gone {
 		return nil
 	}
-	f, err := w.readFacts(ctx, w.l)
+	f, err := w.renewFacts(ctx)
 	if err != nil {
 		w.s.opened = w.s.opened && !errors.Is(err, zfs.ErrPoolUnavailable) // a reimported pool may have an intent log to replay
 		return err
 	}
 	w.noticeUnmount(f)
-	w.s.f, w.stale, w.key.seen, w.s.changedAt = f, false, time.Now(), time.Now()
+	w.s.f, w.stale, w.s.touched, w.key.seen, w.s.changedAt = f, false, false, time.Now(), time.Now()
 	if comparing {
 		// A resync also checks for local writes after the head, which otherwise only a failed receive
 		// reveals.
@@ -228,7 +236,8 @@ func (w *Worker) keyTrouble() error {
 // updateNeighbours updates the components that depend on the replica's role: the cadence that takes its
 // snapshots, the board that its secondaries read, and the feed of its source's heads.
 func (w *Worker) updateNeighbours() {
-	if t, ok := w.tracked(); ok {
+	w.until.Store(uint64(w.s.lastToSend()))
+	if t, ok := w.tracked(); ok && (!w.s.starting || w.isTracked()) {
 		w.cfg.Cadence.Set(t)
 		w.noticeTracking()
 	} else {
@@ -247,6 +256,7 @@ func (w *Worker) act(ctx context.Context, a action) {
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING && a.kind != doUnexport && a.kind != doGone && w.cfg.PaceDeletion != nil {
 		defer w.cfg.PaceDeletion(ctx)()
 	}
+	w.beforeAction(ctx, a.kind)
 	err := w.execute(ctx, a)
 	w.s.changedAt = time.Now()
 	if ctx.Err() == nil {
@@ -263,6 +273,7 @@ func (w *Worker) act(ctx context.Context, a action) {
 		delete(w.failures, a.kind)
 	}
 	w.log.Debug("did", "action", string(a.kind))
+	w.afterAction(ctx, a.kind)
 }
 
 // reportFence calls Hooks.Fence if an action has completed a suspension, demotion or seal, or has failed as
@@ -349,14 +360,17 @@ func (w *Worker) sleepTime(now time.Time) time.Duration {
 	if w.readsKey() {
 		wait = min(wait, w.keyPause())
 	}
-	if w.resync.open() {
+	if !w.s.turn.IsZero() {
+		return w.s.turn.Sub(now)
+	}
+	if w.resync.open() || w.s.starting {
 		wait = min(wait, lookAgain)
 	}
 	if w.use.found != nil || w.s.target.lingers {
 		wait = min(wait, useEvery)
 	}
 	for k, f := range w.failures {
-		if w.s.pulling && (k == doPull || k == doPullStaging) {
+		if w.s.pulling && (k == doPull || k == doPullStaging) || k == doPrune && w.inPause() {
 			continue
 		}
 		wait = min(wait, max(0, f.until.Sub(now)))

@@ -81,6 +81,17 @@ type state struct {
 // episode is the part of the state that is reset whenever the replica's role, epoch, operation or
 // source changes.
 type episode struct {
+	// turn is when Worker.awaitTurn gives up.
+	turn time.Time
+	// starting is Team.starts as of the present step.
+	starting bool
+	// done lists the kinds of actions that have succeeded since the lease last changed.
+	done []kind
+	// touched means that the dataset has to be read again, while the other facts hold.
+	touched bool
+	// froze is the number of bytes between the snapshot previous and the final one.
+	froze    int64
+	previous zfs.GUID
 	// looked means that the facts have been read in this episode.
 	looked bool
 	// gone means that the replica has been removed, so its facts are not read again.

@@ -12,19 +12,19 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The datasets of a share group have a worker each. Workers do not know each other: one that depends on
-// another's dataset tries, and waits.
+// The datasets of a share group have a worker each. One that depends on another's dataset tries, and
+// waits. Their Team keeps them in step during a promotion.
 
 func (s *state) inTree() bool { return s.inPlace() && s.a.GetGroupId() != "" }
 
 func (s *state) isMember() bool { return s.inTree() && s.a.GetMemberName() != "" }
 
-// exportPatience is how long after its mount a dataset of a tree is kept from clients while others are not
+// exportPatience is how long after the tree's last mount a dataset is kept from clients while others are not
 // mounted yet. Clients would write into the directories below those.
 const exportPatience = 30 * time.Second
 
 func (w *Worker) awaitTreeForExport(ctx context.Context) error {
-	if len(w.s.a.GetExports().GetRules()) == 0 || time.Since(w.s.mountedAt) > exportPatience {
+	if len(w.s.a.GetExports().GetRules()) == 0 || w.s.exposed() && !w.s.export.readOnly && !w.s.export.lapsed || min(time.Since(w.s.mountedAt), w.cfg.Team.sinceMount()) > exportPatience {
 		return nil
 	}
 	return w.home().AwaitMounts(ctx)

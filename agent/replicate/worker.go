@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -71,6 +72,8 @@ type Config struct {
 	Publish func(*tarnv1.ReplicaReport)
 	// Stopped is called as soon as a demoted replica can no longer be written, before its final snapshot; optional.
 	Stopped func(*tarnv1.Assignment)
+	// Team is shared by the members of a tree on one pool; optional.
+	Team *Team
 	// Inventory is that of the pool, which all its replicas share.
 	Inventory *inventory.Pool
 	// Clocks says whether the host's clock is disputed; optional.
@@ -163,6 +166,9 @@ type Worker struct {
 	// onlyMembersIn is the epoch in which a former owner's tree had no dataset that is left out of the group.
 	onlyMembersIn   atomic.Uint64
 	uncopiedMembers atomic.Pointer[asof.Journal]
+	// until is state.lastToSend as of the present step.
+	until        atomic.Uint64
+	waitsForTurn atomic.Bool
 	// unbound means that the replica's systemd target is known to have stopped.
 	unbound atomic.Bool
 
@@ -243,7 +249,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	cfg.Hooks = cfg.Hooks.withDefaults()
+	cfg.Hooks, cfg.Team = cfg.Hooks.withDefaults(), cmp.Or(cfg.Team, &Team{})
 	w := &Worker{
 		cfg: cfg,
 		l:   layout{pool: cfg.Pool, base: cfg.Base, share: cfg.ShareID, replica: cfg.ReplicaID, place: cfg.Place},
@@ -289,6 +295,10 @@ func (w *Worker) Assign(a *tarnv1.Assignment) {
 	if w.endSearch != nil && a.GetRole() != w.assigned.GetRole() {
 		w.endSearch()
 	}
+	if startsEpisode(a, w.assigned) {
+		w.cfg.Team.block(w.cfg.ReplicaID, time.Time{})
+		w.cfg.Team.enter(w, firstStage(a, w.assigned))
+	}
 	w.assigned = proto.CloneOf(a)
 	w.noteAssignment(a)
 	if w.view.pull != nil {
@@ -323,7 +333,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties, g.NoHolds = w.past, w.serveProperties, w.l.place != ""
-	g.Verify, g.InPlace = w.homeIn("", "").Verify, w.catalog.Replica
+	g.Verify, g.InPlace, g.Until = w.homeIn("", "").Verify, w.catalog.Replica, zfs.GUID(w.until.Load())
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
 	}
@@ -412,10 +422,10 @@ func (w *Worker) failed(k kind, err error) {
 		f.until = f.last.Add(feedPatience) // followSource ends the backoff when a head is announced
 	}
 	code, sentence := explain(k, err)
-	if !f.tolerated() {
+	if !w.tolerates(f) {
 		w.cfg.Hooks.Error(code)
 	}
-	if f.tolerated() || k == doClaim && f.count > 1 {
+	if w.tolerates(f) || k == doClaim && f.count > 1 {
 		w.log.Debug("waiting", "action", string(k), "err", err)
 		return
 	}

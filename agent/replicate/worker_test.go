@@ -169,7 +169,7 @@ func userSnapshotsTravelAndGo(t *testing.T, on maker) {
 func (c *cluster) demote(from, to *testHost, epoch uint64) zfs.GUID {
 	c.t.Helper()
 	f := from.assignment(tarnv1.Role_ROLE_FENCED, epoch)
-	f.OpId, f.Peers = "op", from.peers()
+	f.OpId, f.Peers, f.ReusesHead = "op", from.peers(), c.reusesHead
 	from.assign(f)
 	c.until("demotion acknowledged", func() bool { return from.report().GetDemoteAck().GetOpId() == "op" })
 	ack := from.report().GetDemoteAck()
@@ -180,9 +180,12 @@ func (c *cluster) demote(from, to *testHost, epoch uint64) zfs.GUID {
 		c.t.Error("demoted dataset is exported")
 	}
 	s := to.secondary(epoch, from)
-	s.FinalGuid = ack.GetHeadGuid()
+	s.FinalGuid, s.OpId = ack.GetHeadGuid(), "op"
 	to.assign(s)
-	c.until("target has the final snapshot", func() bool { return to.report().GetHeadGuid() == ack.GetHeadGuid() })
+	c.until("target has the final snapshot", func() bool {
+		r := to.report()
+		return r.GetHeadGuid() == ack.GetHeadGuid() && r.GetCheckedOpId() == "op"
+	})
 	return zfs.GUID(ack.GetHeadGuid())
 }
 

@@ -38,7 +38,7 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 		}
 		cmd := promoteCommand(who, share, req)
 		cmd.GetPromoteReplica().CatchUp = needsPreparation(v, share, req) && !s.sourceRolledBack(target)
-		if wait := s.quiesceTime(req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
+		if wait := s.quiesceTime(v, req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
 			cmd.GetPromoteReplica().Wait = durationpb.New(wait)
 		}
 		cmd.GetPromoteReplica().SecondRequired = req.GetForce() && s.Policies.Policy().NeedsSecond(gate.ActForcePromote)
@@ -122,15 +122,14 @@ func promoteCommand(who gate.Caller, share *tarnv1.Share, req *tarnv1.PromoteRep
 	}}}
 }
 
-// quiesceTime returns the time limit of a planned promotion, or 0 to leave it to the leader. With
-// at_once the default is the time that the owner gets to stop after a preparation. It needs a limit
-// because writes are refused meanwhile, and an owner that cannot stop would block them for ever.
-func (s *replicas) quiesceTime(req *tarnv1.PromoteReplicaRequest) time.Duration {
+// quiesceTime returns the time limit of a planned promotion, or 0 to leave it to the leader. Before
+// version 12, at_once gets the time that the owner has to stop after a preparation.
+func (s *replicas) quiesceTime(v *raftfsm.View, req *tarnv1.PromoteReplicaRequest) time.Duration {
 	wait := req.GetQuiesceWaitTime().AsDuration()
 	switch {
 	case req.GetForce():
 		return 0
-	case wait == 0 && req.GetAtOnce():
+	case wait == 0 && req.GetAtOnce() && v.CommandVersion() < raftfsm.Version12:
 		return s.Policy.StopTime
 	}
 	return wait

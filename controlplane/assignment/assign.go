@@ -86,6 +86,16 @@ func role(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Role {
 	return tarnv1.Role_ROLE_SECONDARY
 }
 
+// TargetCapability is that of an agent that reports checked_op_id.
+const TargetCapability = "target_check"
+
+// TargetChecks reports whether the target of a promotion reports checked_op_id, and every leader waits for that.
+func TargetChecks(v *raftfsm.View, f *tarnv1.Fencing) bool {
+	target, _ := v.Replica(f.GetTargetReplicaId())
+	host, _ := v.Host(target.GetHostId())
+	return v.CommandVersion() >= raftfsm.Version12 && host.GetCapabilities()[TargetCapability] == "true"
+}
+
 // isForcedTarget reports that r is the target of a forced promotion.
 func isForcedTarget(f *tarnv1.Fencing, r *tarnv1.Replica) bool {
 	return f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING &&
@@ -199,7 +209,7 @@ func (f *facts) fillPromotion(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	}
 	switch r.GetId() {
 	case fencing.GetOwnerReplicaId():
-		a.OpId = fencing.GetOpId()
+		a.OpId, a.ReusesHead = fencing.GetOpId(), TargetChecks(f.view, fencing)
 	case fencing.GetTargetReplicaId():
 		a.OpId = fencing.GetOpId()
 		a.Seal = isForcedTarget(fencing, r)

@@ -119,6 +119,8 @@ type ReplicaSeen struct {
 
 	// Moved is when the newest snapshot or the count of received bytes last changed.
 	Moved time.Time
+	// Stepped is when the replica last took a step of a promotion.
+	Stepped time.Time
 
 	// lag is the last reported lag. It arrived at lagAt in epoch lagEpoch, which may have ended since.
 	// lagAt is zero if no lag was reported.
@@ -278,6 +280,12 @@ func (s *State) storeReplicas(hostID string, req *tarnv1.ReportRequest, now time
 	}
 }
 
+// stepped reports whether a replica was unmounted, or has confirmed its part of a promotion, between two reports.
+func stepped(old, r *tarnv1.ReplicaReport) bool {
+	return old.GetMountpoint() != "" && r.GetMountpoint() == "" || old.GetDemoteAck() == nil && r.GetDemoteAck() != nil ||
+		old.GetCheckedOpId() == "" && r.GetCheckedOpId() != ""
+}
+
 // newSeen builds the record for a new report. If the report has no lag, it carries the previous lag
 // over, which stays valid across a restart of the agent. It drops that lag when the replica's data is
 // gone or its newest snapshot has changed under another epoch. In a new epoch the source may be
@@ -287,6 +295,9 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 	if old != nil && old.HostID == hostID && old.Report.GetHeadGuid() == r.GetHeadGuid() &&
 		old.Report.GetTransfer().GetDoneBytes() == r.GetTransfer().GetDoneBytes() {
 		seen.Moved = old.Moved
+	}
+	if seen.Stepped = now; old != nil && !stepped(old.Report, r) {
+		seen.Stepped = old.Stepped
 	}
 	if !r.GetWritable() {
 		seen.Idle = now

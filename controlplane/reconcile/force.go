@@ -116,7 +116,7 @@ func (r *round) mustForce(s *shareFacts, target *tarnv1.Replica) bool {
 	}
 	host, late := owner.GetHostId(), r.timeUp(s)
 	if f.GetProof() != unproved {
-		return r.silent(host) || r.ownerPoolStaysLost(s) || late && r.receivesNothing(target) || s.rolledBack(target)
+		return r.silent(host) || r.ownerPoolStaysLost(s) || late && r.stalled(s) >= r.policy.StopTime || s.rolledBack(target)
 	}
 	if !late && r.obs.Heard(host) && !r.ownerPoolLost(s) {
 		return false

@@ -17,9 +17,6 @@ import (
 // Each member of a group takes the steps of a promotion like any share. But the commands that begin, cancel
 // or complete it, or that commit a loss, are only its vote. One vote cancels. The others need all members.
 
-// stopTimePerMember lengthens the time that the owner of a group may take to stop.
-const stopTimePerMember = 300 * time.Millisecond
-
 // ballot holds the votes of one group in one round.
 type ballot struct {
 	op          string

@@ -36,6 +36,8 @@ type simHost struct {
 	full bool
 	// busy: a demotion does not come to an end.
 	busy bool
+	// lagging are the shares that it neither stops nor pulls.
+	lagging map[string]bool
 	// open is who has files of its shares open; "" for nobody.
 	open string
 	// alone: other hosts are out of its reach, the control plane is not.
@@ -256,7 +258,7 @@ func (h *simHost) pull(a *tarnv1.Assignment, r *simReplica) {
 	r.ack, r.seal = nil, nil
 	h.prune(a, r)
 	source := h.w.hosts[a.GetSource().GetHostId()]
-	if source == nil || source.cut || h.alone || h.slow && a.GetOpId() == "" && h.w.now.Sub(r.equalAt) < a.GetCadence().AsDuration() {
+	if source == nil || source.cut || h.alone || h.lagging[a.GetShareId()] && a.GetOpId() != "" || h.slow && a.GetOpId() == "" && h.w.now.Sub(r.equalAt) < a.GetCadence().AsDuration() {
 		return
 	}
 	from := source.data[a.GetSource().GetReplicaId()]
@@ -282,7 +284,7 @@ func (h *simHost) fence(a *tarnv1.Assignment, r *simReplica) {
 		}
 		return
 	}
-	if h.busy || h.open != "" {
+	if h.busy || h.lagging[a.GetShareId()] || h.open != "" {
 		return
 	}
 	if r.ack.GetOpId() != a.GetOpId() {

@@ -93,15 +93,14 @@ func (l *Loop) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		begun, view := time.Now(), l.cfg.State.View()
 		heard := l.cfg.Soft.Changed()
-		thought, err := l.round(ctx, view)
+		rest, err := l.round(ctx, view)
 		if err != nil {
 			l.last = lastRound{}
 			l.refused(ctx, err)
 			_ = loop.Sleep(ctx, l.cfg.Interval)
 			continue
 		}
-		// A round is slow in a large cluster: spend at most a fifth of the time on planning.
-		_ = loop.Sleep(ctx, 4*thought)
+		_ = loop.Sleep(ctx, rest)
 		passed := max(0, begun.Sub(l.late.ended)).Truncate(l.cfg.Interval)
 		await(ctx, view, heard, l.late.ended.Add(passed+l.cfg.Interval))
 	}
@@ -153,39 +152,48 @@ func (l *Loop) plan(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	return commands
 }
 
-// round plans the commands that are due and proposes them in their order. It returns the time spent on
-// planning.
-func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Duration, err error) {
+// round plans the commands that are due and proposes them in their order. It returns the pause before the
+// next round: a large cluster spends at most a fifth of the time on planning, unless promotions advance.
+func (l *Loop) round(ctx context.Context, view *raftfsm.View) (rest time.Duration, err error) {
 	now := time.Now()
 	commands := l.plan(view, now)
-	thought = time.Since(now)
+	thought := time.Since(now)
 	due := l.past.due(commands, now)
 	for left := due; len(left) > 0; {
 		n := independent(left)
 		if err := l.proposeAll(ctx, left[:n]); err != nil {
 			l.past.forget(left)
-			return thought, err
+			return 0, err
 		}
 		left = left[n:]
 	}
 	l.cfg.Measure(thought, len(due))
-	return thought, nil
+	if slices.ContainsFunc(due, advancesPromotion) {
+		return 0, nil
+	}
+	return 4 * thought, nil
 }
 
 // proposalsAtOnce limits the commands that wait for the log at one time.
-const proposalsAtOnce = 64
+const proposalsAtOnce = 256
 
 // independent returns how many of the first commands may be applied in any order: at least one. New
-// replicas, removal checks, pins, automatic failovers and activations may, since none relies on another command of its round.
+// replicas, removal checks, pins, automatic failovers and the commits of promotions may, since none relies on another
+// command of its round.
 func independent(commands []*raftv1.Command) int {
 	commands = commands[:min(len(commands), proposalsAtOnce)]
 	n := slices.IndexFunc(commands, func(c *raftv1.Command) bool {
-		return c.GetCreateReplica() == nil && c.GetCheckRemoval() == nil && c.GetPinSnapshots() == nil && c.GetActivate() == nil && !c.GetPromoteReplica().GetAutomatic()
+		return c.GetCreateReplica() == nil && c.GetCheckRemoval() == nil && c.GetPinSnapshots() == nil && !advancesPromotion(c)
 	})
 	if n < 0 {
 		return len(commands)
 	}
 	return max(n, 1)
+}
+
+// advancesPromotion reports whether clients wait for a command.
+func advancesPromotion(c *raftv1.Command) bool {
+	return c.GetPromoteReplica().GetAutomatic() || c.GetCommitDemotion() != nil || c.GetCommitSeal() != nil || c.GetCommitProof() != nil || c.GetActivate() != nil
 }
 
 // proposeAll proposes commands at the same time, so that they share writes and round trips.

@@ -73,13 +73,16 @@ func (r *round) begin(s *shareFacts) {
 const adviceOnLag = " Promote again when `tarn replica show` says that the replica is in sync and little behind, give it longer with --quiesce-wait-time (1h at the most), " +
 	"or promote with --at-once: writes are refused then until it has the rest."
 
-// stopTime returns how long the owner may take to stop: the rest of the promotion's own timeout, or
-// StopTime if it has none.
+// stopTime returns how long the owner may take to stop: the rest of the promotion's own timeout. Without one it is nil,
+// and the time counts from the last progress. Leaders before version 12 need a fixed time for a large group.
 func (r *round) stopTime(s *shareFacts) *durationpb.Duration {
-	if s.fencing.GetPreparing().GetUntil() == nil {
-		return durationpb.New(r.policy.StopTime + stopTimePerMember*time.Duration(len(r.view.MembersOf(s.Share))))
+	switch {
+	case s.fencing.GetPreparing().GetUntil() != nil:
+		return durationpb.New(max(time.Second, r.timeLeft(s)))
+	case r.view.CommandVersion() < raftfsm.Version12:
+		return durationpb.New(r.stopAllowance(s))
 	}
-	return durationpb.New(max(time.Second, r.timeLeft(s)))
+	return nil
 }
 
 // ready reports whether a prepared promotion would block writes only briefly if it began now.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/controlplane/assignment"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -84,6 +85,9 @@ func (p Policy) Deadline(f *tarnv1.Fencing) (opID string, since, until time.Time
 // timeLeft returns the time until the current phase of a planned promotion times out.
 func (r *round) timeLeft(s *shareFacts) time.Duration {
 	op, since, until := r.policy.Deadline(s.fencing)
+	if s.fenced() && s.fencing.GetQuiesceUntil() == nil {
+		return r.stopAllowance(s) - r.stalled(s)
+	}
 	return until.Sub(since) - r.obs.Elapsed(op, since, r.now)
 }
 
@@ -91,8 +95,10 @@ func (r *round) timeUp(s *shareFacts) bool { return r.timeLeft(s) <= 0 }
 
 // arrived reports whether the target of a planned promotion has the owner's final snapshot.
 func (r *round) arrived(s *shareFacts) bool {
-	final := s.fencing.GetFinalGuid()
-	return final != 0 && (s.report(s.fencing.GetTargetReplicaId()).GetHeadGuid() == final || r.tookOver(s))
+	final, said := s.fencing.GetFinalGuid(), s.report(s.fencing.GetTargetReplicaId())
+	checked := said.GetCheckedOpId() == s.fencing.GetOpId() || !assignment.TargetChecks(r.view, s.fencing) ||
+		r.ownerSilent(s) && said.GetReady() && r.obs.Heard(s.replica(s.fencing.GetTargetReplicaId()).GetHostId()) // the check needs the owner
+	return final != 0 && (said.GetHeadGuid() == final && checked || r.tookOver(s))
 }
 
 // revocable reports whether a promotion may be cancelled because its target is certainly not the owner
@@ -130,8 +136,7 @@ func (r *round) targetGone(s *shareFacts) bool {
 // nothing. It cannot complete then, so the owner should serve again.
 func (r *round) targetStuck(s *shareFacts) bool {
 	owner, known := r.view.Replica(s.owner())
-	target, ok := r.view.Replica(s.fencing.GetTargetReplicaId())
-	return known && ok && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && r.timeUp(s) && r.receivesNothing(target)
+	return known && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && r.timeUp(s) && r.stalled(s) >= r.policy.StopTime
 }
 
 // ownerGone reports whether a stopped owner was lost before it sent its final snapshot, and the share

@@ -63,7 +63,7 @@ func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now tim
 }
 
 func (r *round) step() []*raftv1.Command {
-	r.batch, r.queued = &raftv1.Transitions{}, map[string][]string{}
+	r.batch, r.queued, r.progress = &raftv1.Transitions{}, map[string][]string{}, map[string]progress{}
 	r.groups, r.spoken, r.recovered = map[string]*ballot{}, map[string]bool{}, map[string]bool{}
 	r.updateHostStates()
 	r.endEvacuations()
@@ -121,6 +121,8 @@ type round struct {
 	inv                *schedule.Inventory
 	trouble, zones     map[string]bool
 	hosts, silentHosts int
+	// progress caches progressOf by group.
+	progress map[string]progress
 	// treeFlaws caches flawsOf for groups.
 	treeFlaws map[*tarnv1.Replica]flaws
 	// lists stand in for the reported snapshot lists in the preview of a drain, by replica.

@@ -13,11 +13,14 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/agent/lease"
 )
 
 // outcome is what one way of using a file has lived through since it was last asked.
 type outcome struct {
 	Longest time.Duration // without an answer
+	Began   time.Duration // of that wait, since the boot
 	Error   string        // the first one
 	Lost    int           // records that were confirmed, and are not on the server
 }
@@ -71,9 +74,12 @@ func (u *user) run(pause time.Duration) {
 // step opens the file anew after an error, as a program would.
 func (u *user) step() {
 	u.next++
-	began, record := time.Now(), fmt.Appendf(nil, "%07d\n", u.next)
+	began, record := lease.BootTime(), fmt.Appendf(nil, "%07d\n", u.next)
 	err := u.write(record)
-	if u.Longest = max(u.Longest, time.Since(began)); err == nil {
+	if took := lease.BootTime() - began; took > u.Longest {
+		u.Began, u.Longest = began, took
+	}
+	if err == nil {
 		u.confirmed = append(u.confirmed, record)
 		return
 	}

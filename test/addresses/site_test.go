@@ -31,7 +31,7 @@ import (
 // client there, at 10.N.0.1 and fdN::1. In commands and patterns "%" stands for N.
 type site struct {
 	*dev.Cluster
-	t        *testing.T
+	t        testing.TB
 	n        string
 	api      *client.Client
 	dir      string
@@ -45,7 +45,7 @@ var (
 )
 
 // newSite starts hosts with an NFS server of a kind. They have a type "gold" and a pool "front".
-func newSite(t *testing.T, server string, edit ...func(agent map[string]any)) *site {
+func newSite(t testing.TB, server string, edit ...func(agent map[string]any)) *site {
 	t.Helper()
 	o := dev.Options{Servers: 1, Agents: 2, Zones: 2, NFS3: true, Port: 7400}
 	switch {
@@ -88,6 +88,9 @@ func (s *site) wire(server string, edit []func(map[string]any)) {
 	for i, n := range s.Nodes() {
 		s.machine(n.Name, n.IP+"/16", fmt.Sprintf("fd%%::2%d/64", i))
 		s.configure(n.Name, func(cfg map[string]any) {
+			if strings.Contains(s.t.Name(), "Pause") {
+				useTimesOfSetup(n, cfg)
+			}
 			if delete(cfg, "gossip"); n.Kind != dev.Agent {
 				return
 			}

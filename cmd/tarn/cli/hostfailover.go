@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -31,7 +32,7 @@ type failoverFlags struct {
 	MaxLoss          *time.Duration `help:"Skip shares whose best replica lagged by more than this when the host stopped responding." placeholder:"DURATION"`
 	AttestHostIsDown bool           `help:"Attest that you have made sure that each lost host is off. This is recorded in the audit log."`
 	DryRun           bool           `help:"Print the plan for each share, and change nothing."`
-	Timeout          time.Duration  `help:"How long to wait until the shares have failed over." default:"10m"`
+	Timeout          time.Duration  `help:"How long to wait until the shares are served again." default:"10m"`
 }
 
 // lostPlace is a host or a zone, and the method that fails it over.
@@ -78,8 +79,12 @@ func (c *failoverFlags) failOver(ctx context.Context, a *app, at lostPlace) erro
 		if err := c.requireConsent(ctx, a, plan); err != nil {
 			return err
 		}
+		end := time.Now().Add(c.Timeout)
 		if err := c.takeOver(ctx, a, plan); err != nil {
 			return err
+		}
+		if err := awaitServing(ctx, a, max(time.Second, time.Until(end).Round(time.Second)), plan.moved()); err != nil {
+			return errors.Join(err, plan.staying("not taken over", plan.lost.GetShares()))
 		}
 	}
 	return plan.summarize(a)
@@ -260,6 +265,20 @@ func (p *failoverPlan) remaining() []*tarnv1.ShareFailover {
 		}
 	}
 	return out
+}
+
+// moved returns the ids of the planned shares that have left the lost host.
+func (p *failoverPlan) moved() (ids []string) {
+	stays := map[string]bool{}
+	for _, s := range p.lost.GetShares() {
+		stays[s.GetShareId()] = true
+	}
+	for _, s := range p.going {
+		if !stays[s.GetShareId()] {
+			ids = append(ids, s.GetShareId())
+		}
+	}
+	return ids
 }
 
 // progress reports how many shares have been taken over. It is done when no promotion is running, even

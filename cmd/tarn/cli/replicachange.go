@@ -23,7 +23,7 @@ type replicaPromote struct {
 
 type promoteFlags struct {
 	waitFlags
-	QuiesceWaitTime  time.Duration  `help:"Cancel a planned promotion unless this replica has caught up and the active replica has stopped within this time (at most 1h). Defaults to 10m to catch up plus 1m to stop; with --at-once, 1m to stop." placeholder:"DURATION"`
+	QuiesceWaitTime  time.Duration  `help:"Cancel a planned promotion unless this replica has caught up and the active replica has stopped within this time (at most 1h). Defaults to 10m to catch up; the stop then goes on while it advances within 1m." placeholder:"DURATION"`
 	AtOnce           bool           `help:"In a planned promotion, stop the active replica immediately, however far this replica lags. Writes are refused until it has caught up."`
 	Force            bool           `help:"Promote even if the active replica cannot stop and send its last writes. Any data that it can still send are sent first."`
 	MaxLoss          *time.Duration `help:"With --force: refuse to lose writes older than this." placeholder:"DURATION"`

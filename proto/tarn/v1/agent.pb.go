@@ -768,7 +768,10 @@ type Assignment struct {
 	// Set while the replica takes the place of an active one that is drained.
 	Inheritance *Inheritance `protobuf:"bytes,483,opt,name=inheritance,proto3" json:"inheritance,omitempty"`
 	// Set if the share has Fencing.pledging.
-	Pledge        *PledgeOrder `protobuf:"bytes,484,opt,name=pledge,proto3" json:"pledge,omitempty"`
+	Pledge *PledgeOrder `protobuf:"bytes,484,opt,name=pledge,proto3" json:"pledge,omitempty"`
+	// The owner in a planned promotion may name its newest snapshot as the final one if nothing was written since. The
+	// leader then waits for the target's checked_op_id.
+	ReusesHead    bool `protobuf:"varint,485,opt,name=reuses_head,json=reusesHead,proto3" json:"reuses_head,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1228,6 +1231,13 @@ func (x *Assignment) GetPledge() *PledgeOrder {
 		return x.Pledge
 	}
 	return nil
+}
+
+func (x *Assignment) GetReusesHead() bool {
+	if x != nil {
+		return x.ReusesHead
+	}
+	return false
 }
 
 // Inheritance makes a replica keep all snapshots of other tools, and those that its fields describe.
@@ -3642,8 +3652,10 @@ type ReplicaReport struct {
 	// The hours of a replica that may be away allow no transfer now.
 	OutsideHours bool `protobuf:"varint,460,opt,name=outside_hours,json=outsideHours,proto3" json:"outside_hours,omitempty"`
 	// Set if the assignment has list_states, and the dataset could be read.
-	SnapshotList  *SnapshotList `protobuf:"bytes,480,opt,name=snapshot_list,json=snapshotList,proto3" json:"snapshot_list,omitempty"`
-	Pledge        *PledgeReport `protobuf:"bytes,490,opt,name=pledge,proto3" json:"pledge,omitempty"`
+	SnapshotList *SnapshotList `protobuf:"bytes,480,opt,name=snapshot_list,json=snapshotList,proto3" json:"snapshot_list,omitempty"`
+	Pledge       *PledgeReport `protobuf:"bytes,490,opt,name=pledge,proto3" json:"pledge,omitempty"`
+	// The planned promotion for which this target has the final snapshot, no changes of its own, and the share's properties.
+	CheckedOpId   string `protobuf:"bytes,491,opt,name=checked_op_id,json=checkedOpId,proto3" json:"checked_op_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4005,6 +4017,13 @@ func (x *ReplicaReport) GetPledge() *PledgeReport {
 		return x.Pledge
 	}
 	return nil
+}
+
+func (x *ReplicaReport) GetCheckedOpId() string {
+	if x != nil {
+		return x.CheckedOpId
+	}
+	return ""
 }
 
 // SnapshotList is a replica's part in the proof that a removal loses nothing.
@@ -5948,7 +5967,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xd1\x12\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xf3\x12\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -6022,7 +6041,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\rremoval_check\x18\xe1\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
 	"\x04pins\x18\xe2\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x127\n" +
 	"\vinheritance\x18\xe3\x03 \x01(\v2\x14.tarn.v1.InheritanceR\vinheritance\x12-\n" +
-	"\x06pledge\x18\xe4\x03 \x01(\v2\x14.tarn.v1.PledgeOrderR\x06pledge\"e\n" +
+	"\x06pledge\x18\xe4\x03 \x01(\v2\x14.tarn.v1.PledgeOrderR\x06pledge\x12 \n" +
+	"\vreuses_head\x18\xe5\x03 \x01(\bR\n" +
+	"reusesHead\"e\n" +
 	"\vInheritance\x12/\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04upTo\x12%\n" +
 	"\x06copies\x18\x02 \x03(\v2\r.tarn.v1.PeerR\x06copies\"c\n" +
@@ -6220,7 +6241,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xd5\x0f\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xfa\x0f\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -6276,7 +6297,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adamaged\x18\xc3\x03 \x01(\bR\adamaged\x12$\n" +
 	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\x12;\n" +
 	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\x12.\n" +
-	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\"\x8e\x03\n" +
+	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\x12#\n" +
+	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\"\x8e\x03\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +

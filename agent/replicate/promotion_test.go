@@ -1,0 +1,44 @@
+package replicate
+
+import (
+	"testing"
+
+	"tarn/zfs"
+)
+
+func TestUnchangedShareMovesWithoutAStream(t *testing.T) {
+	for name, before := range map[string]func(a, b *testHost) error{
+		"idle": func(_, _ *testHost) error { return nil },
+		"new property": func(a, _ *testHost) error {
+			return a.fs.Set(t.Context(), a.dataset(), map[string]string{"exec": off})
+		},
+		"written copy": func(_, b *testHost) error { return b.fs.Write(b.dataset(), "stray\n", true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, a, b := pairOn(t, inMemory)
+			a.write("data\n")
+			c.until("in sync", inSync(a, b))
+			c.must(before(a, b))
+			c.reusesHead = true
+			head := zfs.GUID(a.head())
+			if final := c.demote(a, b, 1); final != head {
+				t.Fatalf("the final snapshot is %v, want the head %v", final, head)
+			}
+			c.activate(b, a, 2, head)
+			b.write("more\n")
+			c.reads(b, b.dataset(), "data\nmore\n")
+			if got, err := allProperties(t.Context(), b.fs, b.dataset()); err != nil || (got["exec"].Value == off) != (name == "new property") {
+				t.Errorf("exec is %v: %v", got["exec"], err)
+			}
+		})
+	}
+}
+
+func TestLastWriteIsSentAlthoughTheHeadMayBeReused(t *testing.T) {
+	c, a, b := pairOn(t, inMemory)
+	c.until("in sync", inSync(a, b))
+	c.reusesHead = true
+	a.write("last\n")
+	c.activate(b, a, 2, c.demote(a, b, 1))
+	c.reads(b, b.dataset(), "last\n")
+}

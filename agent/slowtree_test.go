@@ -1,0 +1,174 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"tarn/agent/cadence"
+	"tarn/agent/home"
+	"tarn/agent/inventory"
+	"tarn/agent/place"
+	"tarn/agent/replicate"
+	"tarn/agent/stream"
+	"tarn/internal/loop"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+	"tarn/zfs/memzfs"
+)
+
+// slowTree has real workers for a chain of datasets, each inside the one before. It stands in for root, the lease and
+// the NFS server.
+type slowTree struct {
+	replicate.Exporter
+	home.Places
+	*memzfs.Host
+	order *exportOrder
+	all   []*tarnv1.Assignment
+	// each is the time of a mount or unmount, and the mount of the replica broken fails.
+	each   time.Duration
+	broken string
+
+	mu     sync.Mutex
+	events []string
+}
+
+func newSlowTree(t *testing.T, n int, each time.Duration, broken string) *slowTree {
+	s := &slowTree{Host: memzfs.New(1, "tank"), order: &exportOrder{workers: newWorkers(Config{})}, each: each, broken: broken}
+	for i := range n {
+		id, name := strconv.Itoa(i), "tank"+strings.Repeat("/d", i+1)
+		props := replicate.RestingProperties(id, id, inventory.RolePrimary, 1)
+		if err := s.Create(t.Context(), name, props, false); err != nil {
+			t.Fatal(err)
+		}
+		s.all = append(s.all, &tarnv1.Assignment{
+			ReplicaId: id, ShareId: id, GroupId: "0", Pool: "tank", Dataset: name, Path: "/" + name, Role: tarnv1.Role_ROLE_ACTIVE, Epoch: 1,
+			Exports: &tarnv1.Exports{Member: i > 0, Fsid: id, Rules: []*tarnv1.ExportRule{{}}},
+		})
+		s.order.workers.units[id] = &unit{assignment: s.all[i]}
+	}
+	for _, as := range s.all {
+		s.start(t, as)
+	}
+	return s
+}
+
+func (s *slowTree) start(t *testing.T, as *tarnv1.Assignment) {
+	log, board, seen := slog.New(slog.DiscardHandler), stream.NewBoard(), inventory.New(s.Host, "tank/tarn")
+	rounds, _ := cadence.New(cadence.Config{Engine: s.Host, Inventory: seen, Board: board, Logger: log})
+	w, err := replicate.NewWorker(replicate.Config{
+		Team:      s.order.teamOf(as),
+		ReplicaID: as.GetReplicaId(), ShareID: as.GetShareId(), Pool: "tank", Base: "tarn", Place: as.GetDataset(), Places: s, Exports: s, Lease: s,
+		Engine: snapshotSpy{s.Host, s}, Source: &stream.Client{}, Feed: &stream.Feed{}, Board: board, Cadence: rounds, Inventory: seen, Logger: log,
+		Lacks: replicate.Lacks{MountProperties: true},
+		Publish: func(r *tarnv1.ReplicaReport) {
+			if r.GetError() != nil && s.broken == "" {
+				t.Errorf("replica %s reports %v", r.GetReplicaId(), r.GetError())
+			}
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.order.workers.units[as.GetReplicaId()].enter(plainDriver{w}, func() {})
+	go w.Run(t.Context())
+}
+
+func (s *slowTree) note(event string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.events = append(s.events, event)
+}
+
+func (s *slowTree) expect(t *testing.T, after time.Duration, want string) {
+	t.Helper()
+	<-time.After(after)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if got := strings.Join(s.events, ", "); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	s.events = nil
+}
+
+func (*slowTree) Held(string, string, uint64) bool         { return true }
+func (*slowTree) Changed() <-chan struct{}                 { return nil }
+func (*slowTree) Claim(context.Context, place.Place) error { return nil }
+func (*slowTree) Release(context.Context, string) error    { return nil }
+func (*slowTree) Suspend(context.Context, string) error    { return nil }
+
+func (s *slowTree) Apply(ctx context.Context, _ string, want *tarnv1.Exports, _ bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
+	s.order.awaitMembers(ctx, want.GetFsid(), func() bool { return true })
+	s.note("export " + want.GetFsid())
+	s.order.exported.Store(want.GetFsid(), true)
+	return nil, nil, nil
+}
+
+func (s *slowTree) Do(ctx context.Context, op place.Op, p place.Place) error {
+	i, _ := strconv.Atoi(p.Replica)
+	for _, other := range map[place.Op][]*tarnv1.Assignment{place.Mount: s.all[:i], place.Clear: s.all[i+1:], place.AwaitMounts: s.all}[op] {
+		if d, _ := s.Dataset(ctx, other.GetDataset()); d.Mounted == (op == place.Clear) {
+			return place.Refusal("it waits")
+		}
+	}
+	switch {
+	case op == place.AwaitMounts || loop.Sleep(ctx, s.each) != nil:
+	case op == place.Clear:
+		s.note("unmount " + p.Replica)
+	case p.Replica == s.broken:
+		return zfs.ErrPermission
+	default:
+		return s.Mount(ctx, s.all[i].GetDataset())
+	}
+	return nil
+}
+
+type snapshotSpy struct {
+	*memzfs.Host
+	tree *slowTree
+}
+
+func (s snapshotSpy) Snapshot(ctx context.Context, names ...string) error {
+	s.tree.note(fmt.Sprint(len(names), " snapshots"))
+	return s.Host.Snapshot(ctx, names...)
+}
+
+func TestSlowTreeIsExportedFromTheInsideOut(t *testing.T) {
+	for _, each := range []time.Duration{20 * time.Second, 100 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			newSlowTree(t, 4, each, "").expect(t, 5*each, "export 3, export 2, export 1, export 0")
+		})
+	}
+}
+
+func TestBrokenMemberDoesNotKeepTheTreeFromClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		newSlowTree(t, 4, time.Second, "2").expect(t, 40*time.Second, "export 1, export 0")
+	})
+}
+
+func TestTreeStopsBeforeItsOneSnapshotCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSlowTree(t, 4, 900*time.Millisecond, "")
+		s.expect(t, time.Minute, "export 3, export 2, export 1, export 0")
+		for _, as := range s.all {
+			as = proto.CloneOf(as)
+			as.Role, as.OpId = tarnv1.Role_ROLE_FENCED, "op"
+			s.order.workers.units[as.GetReplicaId()].assign(as)
+		}
+		s.expect(t, 10*time.Second, "unmount 3, unmount 2, unmount 1, unmount 0, 4 snapshots")
+		for _, as := range s.all {
+			if r := s.order.workers.report(as.GetReplicaId()); r.GetDemoteAck() == nil {
+				t.Errorf("no acknowledgement: %v", r)
+			}
+		}
+	})
+}
