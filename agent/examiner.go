@@ -186,6 +186,11 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	if err := e.checkAdoptable(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil && !q.GetBackup() {
 		found.Obstacle = err.Error()
 	}
+	for _, as := range e.workers.assignments() {
+		if as.GetDataset() == q.GetDataset() && as.GetEstablished() && found.GetObstacle() != "" && (q.GetSecondary() || as.GetRole() == tarnv1.Role_ROLE_SECONDARY) {
+			found.TakenByShareId, found.Obstacle = as.GetShareId(), fmt.Sprintf("dataset %s is a replica of share %s", q.GetDataset(), cmp.Or(as.GetShareName(), as.GetShareId()))
+		}
+	}
 	stays := found.GetInPlace() && !q.GetSecondary() && (found.GetMountpoint() != "" || q.GetBackup())
 	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
 		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, at) // best effort: the adoption itself checks again

@@ -45,6 +45,9 @@ func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, expo
 		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: openTargets(cfg),
 		Damage: p.damageOf, Exports: exports, Publish: f.publish, Stopped: f.lease.stopped, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
+	if host, ok := storage.Storage.(*zfs.Host); ok && cfg.Helper.Socket != "" {
+		f.common.CheckClone = host.CheckClone
+	}
 	if cfg.Storage != StorageDir { // storage "dir" cannot encrypt
 		f.common.Keys, err = keys.Open(cfg.Encryption.KeyDir)
 	}

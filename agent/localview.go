@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -39,6 +40,9 @@ type LocalView struct {
 	Shares []LocalShare
 	// Copies and Backups count the other replicas at work.
 	Copies, Backups int
+	// Behind has, for each copy on an imported pool, its lag beyond one interval of snapshots. It is the longest duration
+	// during a transfer, or if the lag is unknown.
+	Behind []time.Duration
 }
 
 // LocalShare is a share that is active on this host.
@@ -52,7 +56,7 @@ type LocalShare struct {
 }
 
 func (a *Agent) localView() LocalView {
-	v := LocalView{Host: a.cfg.Name, CertificateEnds: a.streams.peers.material.NotAfter()}
+	v := LocalView{Host: a.cfg.Name, CertificateEnds: a.streams.peers.material.NotAfter(), Behind: a.behind()}
 	silence := time.Since(*cmp.Or(a.lease.renewed.Load(), &a.lease.pledger.started))
 	if silence > a.cfg.Lease.Renew*3/2 && a.lease.refused.Load() == nil && !a.cfg.Offsite.Enabled { // an off-site host may be away
 		v.WithoutLeader = silence
@@ -72,6 +76,18 @@ func (a *Agent) localView() LocalView {
 	return v
 }
 
+func (a *Agent) behind() (all []time.Duration) {
+	for _, as := range a.workers.assignments() {
+		switch r := a.workers.report(as.GetReplicaId()); {
+		case as.GetRole() != tarnv1.Role_ROLE_SECONDARY || a.pools.Unprepared(as.GetPool()) != nil:
+		case r.GetLag() == nil || r.GetTransfer() != nil:
+			all = append(all, math.MaxInt64)
+		default:
+			all = append(all, r.GetLag().AsDuration()-as.GetCadence().AsDuration())
+		}
+	}
+	return all
+}
 func (a *Agent) localShare(as *tarnv1.Assignment) LocalShare {
 	right, _ := a.lease.Right(as.GetReplicaId())
 	s := LocalShare{ID: as.GetShareId(), Name: cmp.Or(as.GetShareName(), as.GetShareId()), Dataset: cmp.Or(as.GetContainer(), a.cfg.dataset(as)), Right: Stopped}

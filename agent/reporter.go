@@ -12,6 +12,7 @@ import (
 
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
+	"tarn/internal/sysdisk"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -90,7 +91,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req := r.reports.compose(full)
 	req.HostId, req.SessionId = r.control.host, r.control.session
 	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
-	req.FenceFailure = r.lease.fenceFailure()
+	req.FenceFailure, req.SystemDisk = r.lease.fenceFailure(), sysdisk.Look(r.cfg.DataDir)
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
 	r.lease.addPledges(req.GetReplicas())

@@ -196,7 +196,11 @@ func (s *savedRights) write(right lease.Right, as *tarnv1.Assignment) error {
 		replace = durable.Replace
 	}
 	if err := errors.Join(os.MkdirAll(s.dir, 0o700), replace(filepath.Join(s.dir, right.ReplicaID), text)); err != nil {
-		return errors.Join(fmt.Errorf("save right to write: %w", err), s.remove(right.ReplicaID))
+		err, right.Until = fmt.Errorf("save right to write: %w", err), 0
+		if old := s.files[right.ReplicaID]; old.as == as && reflect.DeepEqual(old.right, right) { // it only lacks the lease
+			return err
+		}
+		return errors.Join(err, s.remove(right.ReplicaID))
 	}
 	s.files[right.ReplicaID] = rightFile{right: right, as: as}
 	return nil
@@ -205,13 +209,13 @@ func (s *savedRights) write(right lease.Right, as *tarnv1.Assignment) error {
 func replaceUnsynced(file string, text []byte) error {
 	next := filepath.Join(filepath.Dir(file), "next")
 	if err := os.WriteFile(next, text, 0o600); err != nil {
-		return err
+		return durable.Replace(file, text) // it has room on a full disk
 	}
 	return os.Rename(next, file)
 }
 
 func (s *savedRights) remove(id string) error {
-	err := os.Remove(filepath.Join(s.dir, id))
+	err := durable.Remove(filepath.Join(s.dir, id))
 	if (err == nil || errors.Is(err, fs.ErrNotExist)) && s.files[id].right.Terms.AfterBoot {
 		err = durable.SyncDir(s.dir)
 	}

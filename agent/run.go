@@ -148,10 +148,13 @@ func (a *Agent) end(restart bool) error {
 	a.lease.Release()
 	restart = restart && a.lease.deadman != nil && !a.clones.superseded()
 	err := a.lease.saved.save(restart)
-	if restart && err == nil {
-		return nil
+	if !restart {
+		return errors.Join(err, a.retire())
 	}
-	return errors.Join(err, a.retire())
+	if err != nil {
+		a.cfg.Logger.Warn("a share whose right is not saved pauses until the next agent has a new one", "err", err)
+	}
+	return nil
 }
 
 // retire unexports all writable replicas, and unmounts them unless they stay as the host leaves. If that fails, the dead-man stays armed and

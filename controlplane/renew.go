@@ -29,7 +29,7 @@ func (n *Node) signOwn(_ context.Context, csr []byte) ([]byte, error) {
 	} else {
 		subject.DNSNames = []string{host}
 	}
-	return n.authority.IssueCSR(subject, csr)
+	return n.authority.IssueCSR(subject.Continuing(identity.CertificateIn(n.cfg.PKIDir)), csr)
 }
 
 // askToSign has another control-plane node sign the certificate request. It is used when this node has

@@ -14,6 +14,7 @@ import (
 	"tarn/controlplane/api"
 	"tarn/controlplane/problem"
 	"tarn/internal/extraspec"
+	"tarn/internal/sysdisk"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -27,7 +28,7 @@ func (n *Node) upkeep() api.Upkeep {
 		Others: func() []problem.NodeUpkeep { return *cmp.Or(n.othersUpkeep.Load(), new([]problem.NodeUpkeep)) },
 		Own: func() problem.NodeUpkeep {
 			_, _, authority := n.material.Dates()
-			own := problem.NodeUpkeep{ID: n.id, Address: n.cfg.Advertise, AuthorityEnds: timestamppb.New(authority)}
+			own := problem.NodeUpkeep{ID: n.id, Address: n.cfg.Advertise, AuthorityEnds: timestamppb.New(authority), Disk: sysdisk.Look(n.cfg.DataDir)}
 			if since, _ := NewestBackup(n.cfg.DataDir); !since.IsZero() && time.Since(since) > BackupPatience && time.Since(started) > timerDelay {
 				own.Backup = &tarnv1.OverdueBackup{Since: timestamppb.New(since)}
 			}

@@ -2,8 +2,10 @@ package raftfsm
 
 import (
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -49,6 +51,7 @@ func (tx *txn) renewUser(c *raftv1.PutUser) (*tarnv1.User, *Error) {
 	}
 	next := proto.CloneOf(old.GetUser())
 	next.ExpiresAt = c.GetUser().GetExpiresAt()
+	tx.noteLifetime(next)
 	mutable(tx.own, &tx.s.users).put(&raftv1.UserRecord{User: next, TokenHash: c.GetTokenHash()})
 	return next, nil
 }
@@ -77,4 +80,11 @@ func personOf(actor string) (name, id string) {
 		name, _, _ = strings.Cut(user, "/")
 	}
 	return name, actor[at+1:]
+}
+
+// noteLifetime records the lifetime of a user's new token.
+func (tx *txn) noteLifetime(u *tarnv1.User) {
+	if tx.s.minVersion >= Version12 {
+		u.Ttl = durationpb.New(u.GetExpiresAt().AsTime().Sub(tx.now.AsTime()).Round(time.Minute))
+	}
 }

@@ -73,6 +73,7 @@ func (tx *txn) createUser(c *raftv1.PutUser) (*tarnv1.User, *Error) {
 		}
 	}
 	u.CreatedAt = tx.now
+	tx.noteLifetime(u)
 	mutable(tx.own, &tx.s.users).put(&raftv1.UserRecord{User: u, TokenHash: c.GetTokenHash()})
 	return u, nil
 }

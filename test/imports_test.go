@@ -51,6 +51,7 @@ var arrows = map[string][]string{
 	"raftfsm/fsmtest":       {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"internal":              {}, // what every package may use: it knows nothing of tarn
 	"internal/asof":         {"proto/tarn/v1"},
+	"internal/sysdisk":      {"internal/display", "internal/durable", "proto/tarn/v1"},
 	"internal/display":      {"proto/tarn/v1"},
 	"internal/condition":    {"internal/display", "internal/extraspec", "proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},

@@ -16,6 +16,8 @@ type Launcher interface {
 	// Launch starts "zfs" or "zpool" with the given files as standard input (nil for none), output and
 	// error. It does not retain the files.
 	Launch(tool string, args []string, stdin, stdout, stderr *os.File) (Launched, error)
+	// Permits returns the error with which Launch would refuse these arguments of zfs.
+	Permits(ctx context.Context, args []string) error
 	// Remount makes the mounts of a filesystem read-only or writable.
 	Remount(ctx context.Context, dataset string, readOnly bool) error
 	// Unmount unmounts a zfs-fuse filesystem.

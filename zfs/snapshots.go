@@ -176,6 +176,15 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 	return err
 }
 
+// CheckClone returns the error with which the Launcher would refuse Clone, and changes nothing.
+func (h *Host) CheckClone(ctx context.Context, snapshot, name string, props map[string]string) error {
+	args, err := h.creationArgs("clone", name, props)
+	if err != nil || h.launcher == nil {
+		return err
+	}
+	return h.launcher.Permits(ctx, append(args, snapshot, name))
+}
+
 // Promote runs zfs promote, which moves a clone's origin snapshot and all earlier ones to the clone.
 func (h *Host) Promote(ctx context.Context, name string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "promote", &err)()

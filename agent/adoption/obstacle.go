@@ -70,6 +70,8 @@ func (t Terms) checkOwner(c *Candidate) Obstacle {
 		return Obstaclef("dataset %s contains %s, where tarn keeps its own: adopt one that does not", c.Name, t.Base)
 	case inventory.KindOf(c.Dataset) == place.Inert && c.Stray && t.Kind != place.Inert:
 		return Obstaclef("dataset %s is the copy of a backup that the cluster does not know: `tarn replicate` with --backup and --into %s continues it", c.Name, display.ShellWord(c.Name))
+	case c.Marks.Replica != "" && !c.Marks.Are(t.Replica) && !t.IsOrphan(c) && !c.Stray:
+		return Obstaclef("dataset %s has the tarn:* properties of replica %s, of share %s: name another dataset, for a copy with --into", c.Name, c.Marks.Replica, c.Marks.Share)
 	case c.Marks.Replica != "" && !c.Marks.Are(t.Replica) && !t.IsOrphan(c):
 		return Obstaclef("dataset %s has the tarn:* properties of replica %s, and may be a copy of another share: name another dataset, for a copy with --into. "+
 			"Only if `tarn replica show %[2]s` does not find it, remove its tarn: properties", c.Name, c.Marks.Replica)

@@ -366,14 +366,7 @@ func (p ganeshaPlace) write(file string, text []byte) error {
 	if err := os.Mkdir(aside, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	first := filepath.Join(aside, filepath.Base(file))
-	if err := durable.Replace(first, text); err != nil {
-		return err
-	}
-	if err := os.Rename(first, file); err != nil {
-		return err
-	}
-	return durable.SyncDir(p.Exports)
+	return durable.ReplaceVia(aside, file, text)
 }
 
 // clean removes temporary files that a crash has left in the directory that Ganesha reads.

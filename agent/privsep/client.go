@@ -306,3 +306,12 @@ func encodeAll[M proto.Message](all []M) ([][]byte, error) {
 	}
 	return out, nil
 }
+
+// Permits implements zfs.Launcher.
+func (c Client) Permits(ctx context.Context, args []string) error {
+	_, err := c.do(ctx, call{Verb: verbPermits, Args: args})
+	if err != nil && strings.Contains(err.Error(), `no verb "permits"`) { // a helper from before 0.7
+		return nil
+	}
+	return err
+}

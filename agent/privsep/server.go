@@ -321,6 +321,9 @@ func follow(ctx context.Context, conn *net.UnixConn, cmd *exec.Cmd, files []*os.
 // service executes a verb that the helper implements itself, without starting a process.
 func (s *Server) service(ctx context.Context, asked call) (a answer, changes bool, err error) {
 	switch asked.Verb {
+	case verbPermits:
+		_, err = s.config.Policy.Check("zfs", asked.Args)
+		return a, false, err
 	case verbRemount:
 		return a, true, s.remount(asked.Args)
 	case verbUnmount:

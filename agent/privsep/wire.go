@@ -28,6 +28,7 @@ import (
 const (
 	verbRemount  = "remount"  // args: ro or rw, dataset
 	verbUnmount  = "unmount"  // args: dataset
+	verbPermits  = "permits"  // args: those of zfs
 	verbRoot     = "root"     // args: user, group, octal mode, dataset
 	verbHolders  = "holders"  // args: device
 	verbClients  = "clients"  // args: mountpoint

@@ -86,6 +86,9 @@ func (w *Worker) putAside(ctx context.Context) error {
 	if err := w.checkNoMembersBelow(ctx); err != nil {
 		return err
 	}
+	if err := w.checkSuccessor(ctx); err != nil {
+		return fmt.Errorf("the dataset stays, since it could get no successor: %w", err)
+	}
 	if f.ds.ResumeToken != "" {
 		if err := w.abort(ctx, f.ds, "diverged"); err != nil {
 			return fmt.Errorf("abort half a receive: %w", err)
@@ -164,25 +167,42 @@ func (w *Worker) rebase(ctx context.Context) error {
 		// there is none, which leads to a full pull.
 		return w.cfg.Engine.Set(ctx, moved, map[string]string{naming.MarkOp: inventory.RebasePrefix + "0"})
 	}
+	w.seek = true // its parent may take the clone along
+	return w.withSuccessorProps(ctx, *w.s.f.moved, func(props map[string]string) error {
+		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)
+	})
+}
+
+// checkSuccessor asks the helper, before the dataset is put aside, whether it will allow the clone of rebase.
+func (w *Worker) checkSuccessor(ctx context.Context) error {
+	common, _ := w.s.f.marks.Rebase()
+	v, cloned := w.s.f.versions.Find(common)
+	if !cloned || w.s.f.ds.Volume || w.s.a.GetSetAside() || w.cfg.CheckClone == nil {
+		return nil
+	}
+	return w.withSuccessorProps(ctx, *w.s.f.ds, func(props map[string]string) error {
+		return w.cfg.CheckClone(ctx, v.FullName(), w.l.dataset(), props)
+	})
+}
+
+// withSuccessorProps calls clone with the properties of the dataset that replaces former.
+func (w *Worker) withSuccessorProps(ctx context.Context, former zfs.Dataset, clone func(props map[string]string) error) error {
 	m := w.newMarks(inventory.RoleReplica)
-	m.Epoch = max(m.Epoch, inventory.MarksOf(*w.s.f.moved).Epoch)
+	m.Epoch = max(m.Epoch, inventory.MarksOf(former).Epoch)
 	props := restingProps(m)
 	maps.Copy(props, w.home().NewProperties())
-	if err := w.keepMountProps(ctx, moved, props); err != nil {
+	if err := w.keepMountProps(ctx, former.Name, props); err != nil {
 		return err
 	}
-	w.seek = true // its parent may take the clone along
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
 	for _, mark := range []string{naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas, naming.MarkStays} {
-		if value := w.s.f.moved.Local(mark); value != "" {
+		if value := former.Local(mark); value != "" {
 			props[mark] = value
 		}
 	}
-	return w.withLocalProps(ctx, moved, props, func(props map[string]string) error {
-		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)
-	})
+	return w.withLocalProps(ctx, former.Name, props, clone)
 }
 
 // keepMountProps changes props, those of the successor of a dataset in place, so that it has its own mountpoint. An
@@ -193,7 +213,7 @@ func (w *Worker) keepMountProps(ctx context.Context, moved string, props map[str
 	}
 	own, err := w.cfg.Engine.Get(ctx, moved, zfs.PropMountpoint, zfs.PropSetuid, zfs.PropDevices)
 	for name, p := range own {
-		if name == zfs.PropMountpoint && w.s.a.GetPath() != "" || name != zfs.PropMountpoint && (w.cfg.Unprivileged || w.s.following()) {
+		if name == zfs.PropMountpoint && (w.s.a.GetPath() != "" || w.s.kind() != "") || name != zfs.PropMountpoint && (w.cfg.Unprivileged || w.s.following()) {
 			continue
 		}
 		if delete(props, name); p.Source == zfs.SourceLocal || p.Source == zfs.SourceReceived {

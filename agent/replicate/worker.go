@@ -58,6 +58,8 @@ type Config struct {
 	// Unprivileged means that the agent uses the root helper.
 	Unprivileged bool
 
+	// CheckClone returns the refusal that the helper would have for Engine.Clone; optional.
+	CheckClone func(ctx context.Context, snapshot, name string, props map[string]string) error
 	// Sender is needed only for the encrypted source of a backup.
 	Sender stream.Sender
 

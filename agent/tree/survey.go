@@ -131,9 +131,7 @@ func (s *surveyor) visit(d zfs.Dataset) {
 		s.leaveOut(d, d.Local(naming.MarkShare))
 	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/") || isPast(d.Name) && !isPast(s.Root):
 	case s.Backup && s.isForeign(d):
-		if s.foreign[d.Name] = true; !s.foreign[path.Dir(d.Name)] {
-			s.leaveOut(d, cmp.Or(inventory.TreeOf(d), d.Local(naming.MarkShare), s.Others[d.Name]))
-		}
+		s.visitForeign(d)
 	case s.excludes(d.Name, d.User[naming.Exclude].Value):
 		s.excluded[d.Name] = !inventory.IsContainer(d) || s.excluded[path.Dir(d.Name)]
 		if s.Uncopied(d); s.excluded[d.Name] && !s.excluded[path.Dir(d.Name)] {
@@ -154,10 +152,19 @@ func (s *surveyor) visit(d zfs.Dataset) {
 	}
 }
 
+// visitForeign lists the top of another share, and the topmost datasets below it that no share has.
+func (s *surveyor) visitForeign(d zfs.Dataset) {
+	parent, share := path.Dir(d.Name), cmp.Or(inventory.TreeOf(d), d.Local(naming.MarkShare), s.Others[d.Name])
+	s.foreign[d.Name], s.excluded[d.Name] = true, share == "" && (!inventory.IsContainer(d) || s.excluded[parent])
+	if !s.foreign[parent] || s.excluded[d.Name] && !s.excluded[parent] {
+		s.leaveOut(d, share)
+	}
+}
+
 // leaveOut lists a dataset that is not copied. shareID is empty for an excluded one.
 func (s *surveyor) leaveOut(d zfs.Dataset, shareID string) {
 	if s.out.LeftOutCount++; len(s.out.GetLeftOut()) < maxObstacles {
-		s.out.LeftOut = append(s.out.LeftOut, &tarnv1.LeftOutDataset{Dataset: d.Name, ShareId: shareID, UsedBytes: d.Used})
+		s.out.LeftOut = append(s.out.LeftOut, &tarnv1.LeftOutDataset{Dataset: d.Name, ShareId: shareID, UsedBytes: d.Used, BelowShare: s.foreign[path.Dir(d.Name)]})
 	}
 }
 

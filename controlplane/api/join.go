@@ -160,7 +160,7 @@ func (s *joins) Renew(ctx context.Context, req *tarnv1.RenewRequest) (*tarnv1.Re
 	if who.Role == identity.RoleAgent || who.Role == identity.RoleControl {
 		subject.IPs = callerIP(ctx)
 	}
-	cert, err := s.Authority.CA.IssueCSR(subject, req.GetCsr())
+	cert, err := s.Authority.CA.IssueCSR(subject.Continuing(gate.From(ctx).Certificate), req.GetCsr())
 	if err != nil {
 		return nil, err
 	}

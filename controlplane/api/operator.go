@@ -109,6 +109,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 		RulesHash:       s.Policies.Policy().Hash(),
 		AuthorityEndsAt: upkeep.AuthorityEnds,
 		OverdueBackup:   upkeep.Backup,
+		SystemDisk:      upkeep.Disk,
 	}, nil
 }
 

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"fmt"
 	"net"
 	"net/http"
@@ -40,7 +41,8 @@ func (s *joins) RenewEnded(ctx context.Context, req *tarnv1.RenewEndedRequest) (
 	if who.Role == identity.RoleAgent {
 		subject.IPs = callerIP(ctx)
 	}
-	cert, err := ca.IssueCSR(subject, req.GetCsr())
+	former, _ := x509.ParseCertificate(req.GetCertificate()) // Endorser has parsed it
+	cert, err := ca.IssueCSR(subject.Continuing(former), req.GetCsr())
 	return &tarnv1.RenewResponse{Certificate: cert, Ca: ca.CertPEM()}, err
 }
 

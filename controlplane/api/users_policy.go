@@ -72,7 +72,7 @@ func (s *operators) RenewUser(ctx context.Context, req *tarnv1.RenewUserRequest)
 	if err != nil {
 		return nil, err
 	}
-	life := cmp.Or(req.GetTtl().AsDuration(), defaultUserLife)
+	life := cmp.Or(req.GetTtl().AsDuration(), lifeOf(old))
 	token, err := identity.NewUserToken(s.ClusterID, s.Authority.CAHash)
 	if err != nil {
 		return nil, err
@@ -153,4 +153,9 @@ func subjectOf(v *raftfsm.View, req *tarnv1.TestPolicyRequest) (policy.Subject, 
 		s.Project = req.GetProjectId()
 	}
 	return s, nil
+}
+
+// lifeOf returns the lifetime of a user's token. Without a record of it, the time since the user's creation is an upper bound.
+func lifeOf(u *tarnv1.User) time.Duration {
+	return max(time.Minute, cmp.Or(u.GetTtl().AsDuration(), min(defaultUserLife, u.GetExpiresAt().AsTime().Sub(u.GetCreatedAt().AsTime()))))
 }

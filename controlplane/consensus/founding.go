@@ -200,7 +200,7 @@ func (n *Node) targets() []string {
 		add(addr)
 	}
 	for _, s := range n.found.list() {
-		add(s.Addr)
+		add(string(n.trans.moves.address(raft.ServerID(s.ID), raft.ServerAddress(s.Addr))))
 	}
 	return out
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
-	"tarn/internal/durable"
 	"time"
 
 	"github.com/google/uuid"
@@ -17,6 +16,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
+
+	"tarn/internal/durable"
 )
 
 // Names of the files in a data directory.
@@ -79,27 +80,6 @@ func mintID(dir string) (string, error) {
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
-}
-
-// checkSpace temporarily writes startSpace bytes to spaceFile.
-const (
-	spaceFile  = "space"
-	startSpace = 1 << 20
-)
-
-// checkSpace returns an error if the disk is full. Without it, in-place writes would still succeed,
-// and the node would vote and follow until the first entry that needs a new page.
-func checkSpace(dir string) error {
-	path := filepath.Join(dir, spaceFile)
-	f, err := os.Create(path)
-	if err == nil {
-		_, err = f.WriteString(strings.Repeat("x", startSpace))
-		err = errors.Join(err, f.Sync(), f.Close(), os.Remove(path))
-	}
-	if err != nil {
-		return fmt.Errorf("the log needs %d bytes of free space to start: %w", startSpace, err)
-	}
-	return nil
 }
 
 // checkDir returns an error if the directory is damaged, or belongs to another or a removed server.
@@ -241,7 +221,7 @@ func (s *storage) open(cfg Config, fail func(error)) error {
 	once := &failOnce{limit: cfg.Timeouts.Store, report: fail}
 	sealed := sealedLog{s.db}
 	s.stable = guardedStable{s.db, once, &s.runs}
-	s.logs, err = raft.NewLogCache(logCache, guardedLog{sealed, once})
+	s.logs, err = raft.NewLogCache(logCache, guardedLog{roomyLog{sealed, cfg.Dir}, once})
 	if err != nil {
 		return fmt.Errorf("open log cache: %w", err)
 	}

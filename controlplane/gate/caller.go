@@ -3,6 +3,7 @@ package gate
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"net/http"
 	"time"
 	"unicode"
@@ -33,6 +34,8 @@ type Caller struct {
 	// Name is the user's name if the caller has a token of the cluster or of Keystone. It is empty for
 	// a certificate.
 	Name string
+	// Certificate is nil for a caller with a token.
+	Certificate *x509.Certificate
 	// Ends is the expiry time of the user's token; zero for a certificate.
 	Ends time.Time
 	// formerName is set if policy rules that mention Name refer to a different user.

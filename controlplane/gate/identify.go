@@ -154,7 +154,7 @@ func (i *identify) callerOf(r *http.Request) (Caller, error) {
 	if r.Header.Get(authorizationHeader) != "" {
 		return who, errTwoIdentities
 	}
-	who.Identity, who.Grant = id, grantOf(id)
+	who.Identity, who.Grant, who.Certificate = id, grantOf(id), r.TLS.PeerCertificates[0]
 	return who, nil
 }
 

@@ -2,6 +2,7 @@ package gate
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -123,5 +124,6 @@ func (i *identify) relayedCaller(v *raftfsm.View, r *http.Request, by identity.I
 		return who, errRevoked
 	}
 	who.Identity, who.Grant = id, grantOf(id)
-	return who, nil
+	who.Certificate, err = x509.ParseCertificate(der)
+	return who, err
 }

@@ -190,7 +190,9 @@ func (ca *CA) leafTemplate(s Subject) (*x509.Certificate, error) {
 	now := time.Now()
 	end := now.Add(s.TTL)
 	if end.After(ca.cert.NotAfter) {
-		end = ca.cert.NotAfter
+		if end = ca.cert.NotAfter; end.Second() == now.Second() {
+			now = now.Add(-time.Second) // Continuing would take whole minutes for a chosen lifetime
+		}
 	}
 	name := pkix.Name{CommonName: s.ID}
 	if s.Role == RoleClient {

@@ -88,7 +88,8 @@ type HostSeen struct {
 	Purges []*tarnv1.PurgeReport
 	// HeldOrders wait for the hold time of an off-site host.
 	HeldOrders []*tarnv1.HeldOrder
-	// OverdueBackup may be nil.
+	// SystemDisk and OverdueBackup may be nil.
+	SystemDisk    *tarnv1.DiskTrouble
 	OverdueBackup *tarnv1.OverdueBackup
 	// Gossip is the host's report on the gossip ring; nil if it has none.
 	Gossip *tarnv1.GossipState
@@ -236,6 +237,7 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 		FenceClass: req.GetFenceClass(), FenceTrouble: req.GetFenceTrouble(), AssignmentsRevision: req.GetAssignmentsRevision(), sequence: req.GetSequence(),
 		Pools: make(map[string]*tarnv1.PoolReport), Purges: req.GetPurges(), Gossip: req.GetGossip(), FenceFailure: req.GetFenceFailure(),
 		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(), HeldOrders: req.GetHeldOrders(), OverdueBackup: req.GetOverdueBackup(),
+		SystemDisk: req.GetSystemDisk(),
 	}
 	if req.GetOrphansKnown() {
 		h.Orphaned, h.Unknown, h.OrphansTold = req.GetOrphanedCopies(), req.GetUnknownReplicas(), true

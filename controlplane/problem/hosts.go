@@ -90,6 +90,7 @@ func (t *tally) checkHostReport(h *tarnv1.Host, seen *observe.HostSeen) {
 	of := func(kind tarnv1.ProblemKind, command string) finding {
 		return finding{kind: kind, about: aboutHost(h), command: command}
 	}
+	t.checkDisk(seen.SystemDisk, aboutHost(h), "host "+name)
 	if e := seen.FenceFailure; e != nil {
 		f, state := of(tarnv1.ProblemKind_PROBLEM_KIND_FENCE_FAILED, "tarn runbook TarnFenceFailed"), "That is over, but can happen again"
 		if f.since = e.GetAt(); e.GetLasts() {

@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -61,7 +62,7 @@ func UnknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
 func (t *tally) checkTokens() {
 	for u := range t.View.Users() {
 		end := u.GetExpiresAt().AsTime()
-		life, left := end.Sub(u.GetCreatedAt().AsTime()), end.Sub(t.now)
+		life, left := cmp.Or(u.GetTtl().AsDuration(), end.Sub(u.GetCreatedAt().AsTime())), end.Sub(t.now)
 		warning := min(TokenWarning, life/4)
 		if u.GetRevokedAt() != nil || life < TokenWarning || left <= 0 || left > warning || !t.Who.IsOperator() && u.GetId() != t.Who.Identity.ID {
 			continue

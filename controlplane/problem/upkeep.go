@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/internal/display"
+	"tarn/internal/sysdisk"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -15,6 +16,7 @@ type NodeUpkeep struct {
 	ID, Address   string
 	AuthorityEnds *timestamppb.Timestamp
 	Backup        *tarnv1.OverdueBackup
+	Disk          *tarnv1.DiskTrouble
 }
 
 // The authority's end is a warning from authorityWarning before it, and critical from authorityAlarm.
@@ -33,11 +35,23 @@ func (t *tally) checkNodesUpkeep() {
 			t.addProblem(f, "the certificate authority of the node at %s ends on %s: every certificate ends with it. Run `tarn pki renew` and `systemctl restart tarn-controlplane` there.",
 				n.Address, n.AuthorityEnds.AsTime().Format(time.DateOnly))
 		}
+		t.checkDisk(n.Disk, aboutNode(n.ID, n.Address), "the node at "+n.Address)
 		if n.Backup != nil {
 			f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_BACKUP_OVERDUE, about: aboutNode(n.ID, n.Address), since: n.Backup.GetSince(), command: "systemctl start tarn-backup"}
 			t.addProblem(f, "the node at %s has saved no control-plane backup since %s: its timer fails, or is off. Run `%s` there; `journalctl -u tarn-backup` has the cause.",
 				n.Address, display.Stamp(f.since), f.command)
 		}
+	}
+}
+
+// checkDisk adds the problem of a machine's system disk. disk may be nil.
+func (t *tally) checkDisk(disk *tarnv1.DiskTrouble, about *tarnv1.ProblemResource, machine string) {
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SYSTEM_DISK_LOW, about: about, command: sysdisk.Runbook}
+	if sysdisk.Unwritable(disk) {
+		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_SYSTEM_DISK_FULL
+	}
+	if disk != nil {
+		t.addProblem(f, "the state of %s is at risk: %s. See `%s`.", machine, sysdisk.Text(disk), f.command)
 	}
 }
 

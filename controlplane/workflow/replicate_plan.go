@@ -219,6 +219,8 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 			next("repeat the command with --backup; or remove that obstacle, for a share that moves")
 	case found.GetObstacle() != "":
 		return refused("%s: %s", r.from.GetName(), found.GetObstacle()).err
+	case p.GetCopy().GetTakenByShareId() != "":
+		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("--into DATASET gives the new copy another name")
 	case p.GetCopy().GetObstacle() != "" && found.GetInPlace():
 		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew; %s", r.otherPlace())
 	case p.GetCopy().GetObstacle() != "":

@@ -86,6 +86,7 @@ func (s *site) homeAlone(s1, box *server) {
 	box.on()
 	s.behindNAT(box)
 	box.sh(receiver)
+	box.types("tarn offsite wait")
 	s1.until("tarn group show users | grep 'users/bob .*box in_sync'")
 	s1.until("tarn share history home 2>&1 | grep 'on box, the deletion of the snapshot' && tarn check")
 	box.types("tarn doctor")

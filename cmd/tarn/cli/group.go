@@ -59,7 +59,10 @@ func (c *groupShow) Run(ctx context.Context, a *app, _ *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return a.printGroup(ctx, group)
+	if err = a.printGroup(ctx, group); err == nil && a.Output == "table" && !a.Quiet {
+		a.printUncopied(ctx, a.stdout, group, "HOST")
+	}
+	return err
 }
 
 // printGroup prints a row for each member, and then the errors of their replicas and their losses.
@@ -239,6 +242,8 @@ func printLeftOut(w io.Writer, indent string, all []*tarnv1.LeftOutDataset, to s
 		why := "is excluded; `zfs set tarn:exclude=off " + shellWord(d.GetDataset()) + "` adds it"
 		if id := d.GetShareId(); id != "" {
 			why = "belongs to another share; `tarn replica create " + shellWord(id) + " --to " + to + "` copies that"
+		} else if d.GetBelowShare() {
+			why = "has no copy at all: it lies below another share, which leaves it out; if that is a tree, `zfs set tarn:exclude=off " + shellWord(d.GetDataset()) + "` adds it"
 		}
 		fmt.Fprintf(w, "%snot copied: %s (%s) %s\n", indent, command.Printable(d.GetDataset()), bytesText(d.GetUsedBytes()), command.Printable(why))
 	}
@@ -246,7 +251,9 @@ func printLeftOut(w io.Writer, indent string, all []*tarnv1.LeftOutDataset, to s
 
 func leftOutBytes(all []*tarnv1.LeftOutDataset) (n int64) {
 	for _, d := range all {
-		n += d.GetUsedBytes()
+		if !d.GetBelowShare() {
+			n += d.GetUsedBytes()
+		}
 	}
 	return n
 }

@@ -79,7 +79,10 @@ func (a *app) withHostView(render func(context.Context, io.Writer, *client.Clien
 		if a.Output != "table" || a.Quiet {
 			w = a.stderr
 		}
-		if printHostView(w, view); err == nil {
+		printHostView(w, view)
+		if cause, ok := install.LocalCause(); ok {
+			return fail(exitUnavailable, "%s", cause.Text).next("%s", cause.Fix)
+		} else if err == nil {
 			return nil
 		}
 		if waits := a.anyStatus(ctx).GetNode().GetWaitsFor(); waits != "" {
@@ -155,6 +158,10 @@ func addHostView(s *tarnv1.ClusterStatus, v *agent.LocalView) *tarnv1.ClusterSta
 		s.Problems = slices.Insert(s.Problems, len(s.ProblemDetails), text)
 		s.ProblemDetails = append(s.ProblemDetails, &tarnv1.Problem{Kind: kind, Severity: severity, Text: text, Command: "tarn runbook " + runbook, Runbook: runbook})
 		s.ProblemCounts = append(s.ProblemCounts, &tarnv1.ProblemCount{Kind: kind, Severity: severity, Count: 1})
+	}
+	if cause, ok := install.LocalCause(); ok { // the other server would advise a takeover from this one
+		s.Problems, s.ProblemDetails, s.ProblemCounts = nil, nil, nil
+		add(tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, "TarnHostWithoutLeader", cause.Text+"; next: "+cause.Fix)
 	}
 	add(tarnv1.ProblemKind_PROBLEM_KIND_HOST_WITHOUT_LEADER, "TarnHostWithoutLeader", hostSummary(v))
 	for _, share := range v.Shares {

@@ -164,7 +164,7 @@ func (row *listedShare) addMembers(ctx context.Context, a *app, allProjects bool
 		err = cmp.Or(err, unlisted)
 	}
 	for _, d := range row.leftOut {
-		if hasMemberAbove(isMember, strings.TrimPrefix(d.GetDataset(), row.Dataset+"/")) {
+		if !d.GetBelowShare() && hasMemberAbove(isMember, strings.TrimPrefix(d.GetDataset(), row.Dataset+"/")) {
 			row.UsedBytes = max(0, row.UsedBytes-d.GetUsedBytes())
 		}
 	}

@@ -21,6 +21,7 @@ type offsiteCmd struct {
 	List    local.OffsiteListCmd    `cmd:"" help:"On the off-site host: list its shares, their states, the control-plane backups, and the orders that wait."`
 	Mount   offsiteMount            `cmd:"" help:"On the off-site host: mount a state of a share, or of a whole tree, read-only."`
 	Unmount local.OffsiteUnmountCmd `cmd:"" help:"On the off-site host: unmount such a state."`
+	Wait    local.OffsiteWaitCmd    `cmd:"" help:"On the off-site host: wait until its copies have caught up since it started."`
 	Release local.OffsiteReleaseCmd `cmd:"" help:"On the off-site host: carry out the orders that wait for the hold time."`
 	Notify  local.OffsiteNotifyCmd  `cmd:"" help:"On the off-site host: say where it tells that home is silent, or has ordered a deletion."`
 	Recover offsiteRecover          `cmd:"" help:"At home, after a disaster: bring the lost shares back from an off-site host."`

@@ -99,12 +99,13 @@ func (f secretFlags) printUserToken(ctx context.Context, a *app, answer *tarnv1.
 
 type userRenew struct {
 	User string        `arg:"" help:"Name or id of the user."`
-	TTL  time.Duration `name:"ttl" help:"How long the token is valid." default:"720h"`
+	TTL  time.Duration `name:"ttl" help:"How long the token is valid. Defaults to the lifetime of the present one."`
 	secretFlags
 }
 
 func (c *userRenew) Run(ctx context.Context, a *app, api *client.Client) error {
-	answer, err := api.Operator.RenewUser(ctx, &tarnv1.RenewUserRequest{User: c.User, Ttl: durationpb.New(c.TTL)})
+	req := renewal(c.User, c.TTL)
+	answer, err := api.Operator.RenewUser(ctx, req)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ import (
 type userEnv struct {
 	User      string        `arg:"" optional:"" help:"Name or id of the user. Defaults to yourself, if client.toml names your token."`
 	TokenFile string        `help:"File with the user's token, as user create wrote it. Without this flag, any user other than yourself gets a new token, and the previous one stops working." type:"path" placeholder:"FILE"`
-	TTL       time.Duration `name:"ttl" help:"How long a new token is valid." default:"720h"`
+	TTL       time.Duration `name:"ttl" help:"How long a new token is valid. Defaults to the lifetime of the present one."`
 	Yes       bool          `help:"Do not ask for confirmation before issuing a new token."`
 }
 
@@ -103,7 +103,7 @@ func (c *userEnv) renewToken(ctx context.Context, a *app, api *client.Client) (s
 	if err != nil {
 		return "", nil, err
 	}
-	answer, err := api.Operator.RenewUser(ctx, &tarnv1.RenewUserRequest{User: c.User, Ttl: durationpb.New(c.TTL)})
+	answer, err := api.Operator.RenewUser(ctx, renewal(c.User, c.TTL))
 	if err != nil {
 		return "", nil, err
 	}
@@ -175,4 +175,12 @@ func (f endpoint) pickNode(ctx context.Context) (address string, ca []byte, err 
 		return "", nil, errors.Join(errs...)
 	}
 	return address, ca, nil
+}
+
+// renewal returns the request for a new token. With a ttl of 0 it keeps its lifetime.
+func renewal(user string, ttl time.Duration) *tarnv1.RenewUserRequest {
+	if ttl == 0 {
+		return &tarnv1.RenewUserRequest{User: user}
+	}
+	return &tarnv1.RenewUserRequest{User: user, Ttl: durationpb.New(ttl)}
 }

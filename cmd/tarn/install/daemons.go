@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,13 +20,14 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/identity"
 	"tarn/internal/account"
+	"tarn/internal/sysdisk"
 )
 
 // CheckNode checks the address, certificate and files that a control-plane node needs to start. The
 // defaults of cfg must be filled in.
 func CheckNode(cfg controlplane.Config) []Finding {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
-	all := []Finding{CheckAddress(host), checkCertificate("node", cfg.PKIDir, "systemctl restart "+NodeUnit)}
+	all := []Finding{CheckAddress(host), checkCertificate("node", cfg.PKIDir, "systemctl restart "+NodeUnit), CheckDisk(cfg.DataDir)}
 	if cfg.DataDir == NodeDir {
 		all = append(all, checkOwner(NodeDir, "tarn"))
 	}
@@ -37,6 +39,7 @@ func CheckNode(cfg controlplane.Config) []Finding {
 func CheckAgent(cfg agent.Config) []Finding {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	all := []Finding{checkCertificate("agent", cfg.PKIDir, "`tarn setup --invite --returning "+cfg.Name+"` on a server with a control-plane node prints the command")}
+	all = append(all, CheckDisk(cfg.DataDir))
 	if !cfg.Offsite.Enabled {
 		all = slices.Insert(all, 0, CheckAddress(host))
 	}
@@ -47,6 +50,34 @@ func CheckAgent(cfg agent.Config) []Finding {
 		}
 	}
 	return all
+}
+
+// CheckDisk checks that a daemon can write to its data directory. Little room is only a note.
+func CheckDisk(dir string) Finding {
+	trouble := sysdisk.Look(dir)
+	switch found := Wrong("disk", sysdisk.Runbook, "%s", sysdisk.Text(trouble)); {
+	case sysdisk.Unwritable(trouble):
+		return found
+	case trouble != nil:
+		return found.note()
+	}
+	return Fine("disk", "%s has room", dir)
+}
+
+// LocalCause returns a fault of this machine that explains why it reaches no leader: a disk that has stopped its node,
+// or a changed address.
+func LocalCause() (cause Finding, found bool) {
+	node, _ := controlplane.LoadConfig(NodeFile) // a machine may lack either daemon
+	host, _ := agent.LoadConfig(AgentFile)
+	if cause = CheckDisk(node.DataDir); cause.Level == Problem && dial(context.Background(), node.Advertise) != nil {
+		return cause, true
+	}
+	address, _, _ := net.SplitHostPort(cmp.Or(node.Advertise, host.Advertise))
+	if ip := net.ParseIP(address); ip == nil || ip.IsLoopback() || CheckAddress(address).Level == OK {
+		return Finding{}, false
+	}
+	now := cmp.Or(FindAddress(context.Background(), nil), "ADDRESS")
+	return Wrong("address", "tarn setup --address "+now+"; if a NAT gives it that address: tarn runbook lost-quorum", "tarn is set up for %s, which is no address of this machine", address), true
 }
 
 // CheckStorage checks an agent's pools, NFS server and fence class, and whether it is ready.

@@ -34,7 +34,7 @@ func Issue(ca *identity.CA, dir string, s identity.Subject, address string) erro
 	} else if address != "" {
 		s.DNSNames = []string{address}
 	}
-	cert, key, err := ca.IssueKey(s)
+	cert, key, err := ca.IssueKey(s.Continuing(identity.CertificateIn(dir)))
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/notify"
+	"tarn/internal/durable"
 	"tarn/metrics"
 )
 
@@ -46,6 +47,7 @@ func (c *ControlplaneCmd) Run(ctx context.Context, a *App) error {
 		return command.Usage("%w", err).Next("tarn config check %s", path)
 	}
 	cfg.Version, cfg.Revision = a.Version, a.Revision
+	durable.Reserve(cfg.DataDir)
 	node := &restartingNode{cfg: cfg}
 	if err = node.open(); err == nil {
 		err = a.runSupervised(ctx, node)
@@ -123,6 +125,7 @@ func (c *AgentCmd) Run(ctx context.Context, a *App) error {
 	}
 	cfg.DeadmanCommand, cfg.Tell = deadman, notify.Tell
 	cfg.Version, cfg.Revision = a.Version, a.Revision
+	durable.Reserve(cfg.DataDir)
 	if err = a.runAgent(ctx, cfg); err != nil {
 		a.printProblems(install.CheckAgent(cfg.Defaults()))
 	}
@@ -168,6 +171,9 @@ func (c *HelperCmd) Run(ctx context.Context, a *App) error {
 	serving, err := a.readyNotifier()
 	if err != nil {
 		return err
+	}
+	if cfg.Helper.Socket != "" && !c.DeadmanOnly { // a reserve serves one process
+		durable.Reserve(cfg.Helper.DataDir)
 	}
 	return agent.RunHelper(ctx, cfg, agent.HelperOptions{Deadman: deadman, DeadmanOnly: c.DeadmanOnly, Serving: serving})
 }

@@ -66,6 +66,10 @@ func examine(ctx context.Context) []install.Finding {
 	if e.material != nil {
 		e.checkCluster(ctx)
 	}
+	if cause, ok := install.LocalCause(); ok && hasNodeProblem(e.found) { // the advice about firewalls and takeovers would mislead
+		e.found = slices.DeleteFunc(e.found, func(f install.Finding) bool { return f.Subject == "address" || f.Subject == "node" })
+		e.add(cause)
+	}
 	return e.found
 }
 

@@ -1,7 +1,9 @@
 package local
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -84,10 +86,10 @@ type pkiIssue struct {
 	Dir  string `help:"Directory to write ca.pem, node.pem and node.key to." required:"" type:"path"`
 	idFlags
 	ForProject  string        `help:"For the role client: the client's project."`
-	ProjectRole string        `help:"For the role client: the role in the project, member or reader." enum:"member,reader" default:"member"`
+	ProjectRole string        `help:"For the role client: the role in the project, member or reader. Defaults to that of the certificate in --dir, or to member." enum:"member,reader," default:""`
 	IP          []net.IP      `name:"ip" help:"IP address that the node serves on; repeatable."`
 	DNS         []string      `name:"dns" help:"DNS name that the node serves on; repeatable."`
-	TTL         time.Duration `name:"ttl" help:"How long the certificate is valid." default:"168h"`
+	TTL         time.Duration `name:"ttl" help:"How long the certificate is valid. Defaults to the lifetime of the certificate in --dir, or to 168h."`
 }
 
 // idFlags choose the id in a new certificate.
@@ -108,10 +110,16 @@ func (f idFlags) id() (string, error) {
 	return uuid.NewString(), nil
 }
 
+// subject takes each setting that has no flag from the certificate that it replaces.
 func (c *pkiIssue) subject(id string) identity.Subject {
-	s := identity.Subject{Role: identity.Role(c.Role), ID: id, DNSNames: c.DNS, IPs: c.IP, TTL: c.TTL}
+	former := identity.CertificateIn(c.Dir)
+	s := identity.Subject{Role: identity.Role(c.Role), ID: id, TTL: c.TTL}.Continuing(former)
+	if len(c.DNS)+len(c.IP) > 0 {
+		s.DNSNames, s.IPs = c.DNS, c.IP
+	}
 	if s.Role == identity.RoleClient {
-		s.Project, s.ProjectRole = c.ForProject, c.ProjectRole
+		was, _ := identity.FromCertificate(cmp.Or(former, &x509.Certificate{})) // without one the flags decide
+		s.Project, s.ProjectRole = cmp.Or(c.ForProject, was.Project), cmp.Or(c.ProjectRole, was.ProjectRole, identity.ProjectMember)
 	}
 	return s
 }

@@ -31,9 +31,11 @@ type SetupCmd struct {
 	Reclaim       string   `xor:"mode" help:"Go on with the replicas on this pool, after zfs send -R has moved it to new disks or it has got another name." placeholder:"POOL"`
 	Was           string   `help:"With --reclaim: the name that the pool had." placeholder:"POOL"`
 	Returning     string   `help:"With --invite: the existing host that will rejoin." placeholder:"HOST"`
+	WithNode      bool     `help:"With --returning: also for a control-plane node, although the host has none now."`
 	Lost          string   `help:"With --invite, after a takeover: declare that this server will never run again with its old state." placeholder:"NAME"`
 	Name          string   `help:"Name of this server. Defaults to its host name."`
 	Address       string   `help:"Address at which other machines reach this server. Detected by default. On a server that is already set up, changes the address."`
+	Node          []string `help:"On a machine that is already set up: the new address of another one that has a control-plane node; repeatable." placeholder:"ADDRESS"`
 	Zone          string   `help:"Availability zone of this server. Defaults to its name."`
 	Domain        string   `help:"Replication domain of the new pools; all replicas of a share are in one. Defaults to that of the first pool of this server, or to main."`
 	NFS           string   `name:"nfs" help:"NFS server: kernel, ganesha or none. Defaults to the installed one." enum:"kernel,ganesha,none," default:""`
@@ -77,7 +79,7 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 		return c.rejoin(ctx, a, invitation)
 	case c.Writable:
 		return c.addWritable(ctx, a)
-	case c.Address != "" && len(c.Pool) == 0 && c.Join == "":
+	case (c.Address != "" || len(c.Node) > 0) && len(c.Pool) == 0 && c.Join == "":
 		return c.move(ctx, a)
 	}
 	if steps, err := c.newPools(ctx, a); err != nil || len(steps) > 0 {
@@ -102,6 +104,10 @@ func (c *SetupCmd) checkFlags() error {
 		return command.Usage("--offsite goes with --invite or --join").Next("`tarn setup --invite --offsite` at home prints the command for this machine")
 	case c.Invite && c.DryRun, !c.Invite && c.Returning+c.Lost != "":
 		return command.Usage("--invite has no dry run, and --returning and --lost need it")
+	case len(c.Node) > 0 && (c.Invite || c.Leave || c.Writable || len(c.Pool) > 0 || c.Join+c.Rejoin+c.Reclaim+c.Interface != "" || !install.IsSetUp()):
+		return command.Usage("--node goes with --address, or alone, on a machine that is set up")
+	case c.WithNode && c.Returning == "":
+		return command.Usage("--with-node goes with --invite --returning")
 	case c.StorageOnly && !c.Invite:
 		return command.Usage("--storage-only goes with --invite").Next("`tarn setup --invite --storage-only` on a control-plane node prints the command for this machine")
 	case c.Domain != "" && (len(c.Pool) == 0 || !serverName.MatchString(c.Domain)):

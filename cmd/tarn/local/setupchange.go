@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -127,7 +125,7 @@ func rejoinNode(ctx context.Context, cfg controlplane.Config, i install.Invitati
 		return err
 	}
 	if !member {
-		err = errors.Join(install.SetKey(install.NodeFile, "join", install.List(i.Addresses)), install.SetKey(install.NodeFile, "bootstrap_expect", ""))
+		err = setJoin(i.Addresses)
 		if err == nil {
 			_, err = install.MoveAside(cfg.DataDir)
 		}
@@ -199,29 +197,4 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 
 func tellDeadman() step {
 	return step{"let the dead-man know the pools", func(ctx context.Context) error { return install.Systemctl(ctx, "try-restart", "tarn-deadman.service") }}
-}
-
-// move changes the advertised address of this machine's daemons and restarts them.
-func (c *SetupCmd) move(ctx context.Context, a *App) error {
-	d, err := readDaemons()
-	if err != nil {
-		return err
-	}
-	if f := install.CheckAddress(c.Address); f.Level != install.OK {
-		return command.Fail(command.ExitRefused, "%s", f.Text).Next("give the machine that address first; `ip -brief address` lists what it has")
-	}
-	var steps []step
-	if d.node != nil {
-		d.node.Advertise = withHost(d.node.Advertise, c.Address)
-		steps = append(nodesSteps(append(d.node.Join, d.node.Advertise)), setStep(install.NodeFile, "advertise", strconv.Quote(d.node.Advertise)), a.startNode())
-	}
-	if d.agent != nil {
-		steps = append(steps, setStep(install.AgentFile, "advertise", strconv.Quote(withHost(d.agent.Advertise, c.Address))), a.startAgent())
-	}
-	return c.runStepsAndDoctor(ctx, a, steps)
-}
-
-func withHost(address, host string) string {
-	_, port, _ := net.SplitHostPort(address)
-	return net.JoinHostPort(host, port)
 }

@@ -1,7 +1,10 @@
 package local
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +25,9 @@ func (c *SetupCmd) invite(ctx context.Context, a *App) error {
 	}
 	s, err := a.API.Status(ctx)
 	switch other := s.GetNode().GetOther(); {
+	case command.ExitCode(err) == command.ExitUnavailable && c.Returning != "":
+		return command.Fail(command.ExitUnavailable, "a token needs a leader: %w", err).
+			Next("if %s is one of two servers and was installed anew, run `tarn takeover --%[1]s-is-off`, and then repeat this command", c.Returning)
 	case other.GetSaidOffAt() == nil || c.Returning != "" || c.Offsite:
 	case strings.EqualFold(c.Lost, other.GetName()):
 		_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: other.GetId()})
@@ -32,14 +38,14 @@ func (c *SetupCmd) invite(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	return a.printInvitation(ctx, invitee{returning: c.Returning, offsite: c.Offsite, storageOnly: c.StorageOnly})
+	return a.printInvitation(ctx, invitee{returning: c.Returning, offsite: c.Offsite, storageOnly: c.StorageOnly, withNode: c.WithNode})
 }
 
 // invitee is the machine that a token is for. The zero value is a new server.
 type invitee struct {
 	// returning is the name of a host that the cluster knows.
-	returning            string
-	offsite, storageOnly bool
+	returning                      string
+	offsite, storageOnly, withNode bool
 }
 
 // invite creates the join tokens for another machine. It includes a token for a control-plane node
@@ -57,6 +63,7 @@ func (a *App) invite(ctx context.Context, to invitee) (i install.Invitation, err
 	if to.returning != "" {
 		h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: to.returning}) // the token's refusal names an unknown host
 		i.Returning, i.Offsite = h.GetName(), to.offsite || h.GetOffsite()
+		to.storageOnly = to.storageOnly || !to.withNode && !hasNode(s, h)
 	}
 	role := identity.RoleAgent
 	if i.Offsite {
@@ -70,6 +77,28 @@ func (a *App) invite(ctx context.Context, to invitee) (i install.Invitation, err
 	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})
 	i.Node = node.GetToken()
 	return i, err
+}
+
+// hasNode reports whether a host shares its machine with a control-plane node, and so has the authority's key.
+func hasNode(s *tarnv1.ClusterStatus, h *tarnv1.Host) bool {
+	at, _, _ := net.SplitHostPort(h.GetAddress())
+	return at != "" && slices.ContainsFunc(append(addressesOf(s.GetRaftServers()), s.GetNode().GetOther().GetAddress()), func(node string) bool { return withHost(node, at) == node })
+}
+
+// reinstallFlags returns the flags with which a host that was installed anew gets its former settings.
+func (a *App) reinstallFlags(ctx context.Context, name string) (flags string) {
+	api, _ := a.API.Client() // the invitation has just used it
+	h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name})
+	for _, p := range h.GetPools() {
+		flags += " --pool " + p.GetName()
+	}
+	if len(h.GetPools()) > 0 && h.GetPools()[0].GetReplicationDomain() != "main" {
+		flags += " --domain " + h.GetPools()[0].GetReplicationDomain()
+	}
+	if h.GetAvailabilityZone() != h.GetName() {
+		flags += " --zone " + h.GetAvailabilityZone()
+	}
+	return cmp.Or(flags, " --pool POOL")
 }
 
 func isSilent(s *tarnv1.RaftServer) bool {
@@ -91,7 +120,10 @@ func (a *App) printInvitation(ctx context.Context, to invitee) error {
 	const secret = "within an hour; keep the token secret"
 	switch {
 	case to.returning != "":
-		a.PrintResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
+		a.PrintResult(i.Text(), "\nOn %s, %s. Add%s if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, a.reinstallFlags(ctx, i.Returning), i.Text())
+		if i.Node == "" && !i.Offsite && !to.storageOnly && !to.withNode {
+			fmt.Fprintln(a.Stderr, "A new installation gets no control-plane node with this token; --with-node adds that.")
+		}
 	case to.offsite:
 		a.PrintResult(i.Text(), "\nOn the off-site host, which has to reach %s and port 7410 of each server, %s:\n  tarn setup --join %s --pool POOL", strings.Join(i.Addresses, ", "), secret, i.Text())
 	case i.Node != "" && len(i.Addresses) == 2:

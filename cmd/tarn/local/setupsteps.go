@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -144,6 +145,12 @@ func (n *installation) grantAccess(ctx context.Context) error {
 	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.server.Name}); err == nil && h.GetId() != certificateID(install.AgentPKI) {
 		return command.Fail(command.ExitRefused, "the cluster has a host %s already, at %s", h.GetName(), h.GetAddress()).Next("repeat the command with --name NAME")
 	}
+	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.invitation.Returning}); err == nil { // it may have had another address
+		former, _, _ := net.SplitHostPort(h.GetAddress())
+		if _, err := removeStaleNode(ctx, api, certificateID(install.NodePKI), withHost(n.server.NodeAddress(), former)); err != nil {
+			return err
+		}
+	}
 	_, err = removeStaleNode(ctx, api, certificateID(install.NodePKI), n.server.NodeAddress())
 	return err
 }
@@ -206,6 +213,12 @@ func (a *App) start(unit string, missing func(context.Context) string) step {
 		if err := install.Start(ctx, unit); err != nil {
 			return err
 		}
+		return a.awaitUnit(unit, missing).do(ctx)
+	}}
+}
+
+func (a *App) awaitUnit(unit string, missing func(context.Context) string) step {
+	return step{"wait for " + unit, func(ctx context.Context) error {
 		if err := a.API.AwaitReady(ctx, unit, 5*time.Minute, missing); err != nil {
 			return command.Fail(command.ExitFailure, "%w", err).Next("`tarn doctor` and `journalctl -e -u %s` say why; then repeat the command", unit)
 		}
@@ -215,43 +228,45 @@ func (a *App) start(unit string, missing func(context.Context) string) step {
 
 // startNode returns a step that restarts the control-plane node and waits until it is a voter. Only a
 // voter can take over.
-func (a *App) startNode() step {
-	return a.start(install.NodeUnit, func(ctx context.Context) string {
-		cfg, err := controlplane.LoadConfig(install.NodeFile)
-		if err != nil {
-			return err.Error()
-		}
-		cfg = cfg.Defaults()
-		m, err := identity.LoadMaterial(cfg.PKIDir)
-		if err != nil {
-			return err.Error()
-		}
-		node, err := askNode(ctx, m, []string{cfg.Advertise}, nil)
-		votes := func(s *tarnv1.RaftServer) bool {
-			return s.GetId() == node.GetId() && s.GetAddress() == cfg.Advertise && s.GetVoter()
-		}
-		switch {
-		case err != nil:
-			return command.ErrorText(err)
-		case node.GetWaitsFor() != "":
-			return "waits for a leader, who has to reach " + cfg.Advertise
-		case !slices.ContainsFunc(node.GetMembers(), votes):
-			return "waits for its vote"
-		}
-		return ""
-	})
+func (a *App) startNode() step { return a.start(install.NodeUnit, nodeLacks) }
+
+// nodeLacks returns why the node is not ready, or "".
+func nodeLacks(ctx context.Context) string {
+	cfg, err := controlplane.LoadConfig(install.NodeFile)
+	if err != nil {
+		return err.Error()
+	}
+	cfg = cfg.Defaults()
+	m, err := identity.LoadMaterial(cfg.PKIDir)
+	if err != nil {
+		return err.Error()
+	}
+	node, err := askNode(ctx, m, []string{cfg.Advertise}, nil)
+	votes := func(s *tarnv1.RaftServer) bool {
+		return s.GetId() == node.GetId() && s.GetAddress() == cfg.Advertise && s.GetVoter()
+	}
+	switch {
+	case err != nil:
+		return command.ErrorText(err)
+	case node.GetWaitsFor() != "":
+		return "waits for a leader, who has to reach " + cfg.Advertise
+	case !slices.ContainsFunc(node.GetMembers(), votes):
+		return "waits for its vote"
+	}
+	return ""
 }
 
-func (a *App) startAgent() step {
-	return a.start(install.AgentUnit, func(ctx context.Context) string {
-		cfg, err := agent.LoadConfig(install.AgentFile)
-		if err != nil {
-			return err.Error()
-		}
-		cfg = cfg.Defaults()
-		if found := problemsOf(install.CheckStorage(ctx, cfg)); len(found) > 0 {
-			return strings.TrimPrefix(found[0].Text, install.AgentUnit+": ")
-		}
-		return ""
-	})
+func (a *App) startAgent() step { return a.start(install.AgentUnit, agentLacks) }
+
+// agentLacks returns why the agent is not ready, or "".
+func agentLacks(ctx context.Context) string {
+	cfg, err := agent.LoadConfig(install.AgentFile)
+	if err != nil {
+		return err.Error()
+	}
+	cfg = cfg.Defaults()
+	if found := problemsOf(install.CheckStorage(ctx, cfg)); len(found) > 0 {
+		return strings.TrimPrefix(found[0].Text, install.AgentUnit+": ")
+	}
+	return ""
 }

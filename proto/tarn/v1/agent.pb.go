@@ -2011,6 +2011,7 @@ type ReportRequest struct {
 	OverdueBackup *OverdueBackup `protobuf:"bytes,450,opt,name=overdue_backup,json=overdueBackup,proto3" json:"overdue_backup,omitempty"`
 	// The dead-man's last failure, while it lasts and for a day afterwards.
 	FenceFailure  *FenceFailure `protobuf:"bytes,480,opt,name=fence_failure,json=fenceFailure,proto3" json:"fence_failure,omitempty"`
+	SystemDisk    *DiskTrouble  `protobuf:"bytes,481,opt,name=system_disk,json=systemDisk,proto3" json:"system_disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2216,6 +2217,13 @@ func (x *ReportRequest) GetOverdueBackup() *OverdueBackup {
 func (x *ReportRequest) GetFenceFailure() *FenceFailure {
 	if x != nil {
 		return x.FenceFailure
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetSystemDisk() *DiskTrouble {
+	if x != nil {
+		return x.SystemDisk
 	}
 	return nil
 }
@@ -6102,7 +6110,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xb0\t\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xe8\t\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -6131,7 +6139,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"heldOrders\x12&\n" +
 	"\x0erest_unchanged\x18\xf2\x02 \x01(\bR\rrestUnchanged\x12>\n" +
 	"\x0eoverdue_backup\x18\xc2\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\x12;\n" +
-	"\rfence_failure\x18\xe0\x03 \x01(\v2\x15.tarn.v1.FenceFailureR\ffenceFailure\"\x80\x01\n" +
+	"\rfence_failure\x18\xe0\x03 \x01(\v2\x15.tarn.v1.FenceFailureR\ffenceFailure\x126\n" +
+	"\vsystem_disk\x18\xe1\x03 \x01(\v2\x14.tarn.v1.DiskTroubleR\n" +
+	"systemDisk\"\x80\x01\n" +
 	"\fFenceFailure\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12*\n" +
@@ -6588,25 +6598,26 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*GossipState)(nil),           // 79: tarn.v1.GossipState
 	(*HeldOrder)(nil),             // 80: tarn.v1.HeldOrder
 	(*OverdueBackup)(nil),         // 81: tarn.v1.OverdueBackup
-	(*GossipOrders)(nil),          // 82: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 83: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 84: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 85: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 86: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 87: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 88: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 89: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 90: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 91: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 92: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 93: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 94: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 95: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 96: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 97: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 98: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 99: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 100: tarn.v1.StateList
+	(*DiskTrouble)(nil),           // 82: tarn.v1.DiskTrouble
+	(*GossipOrders)(nil),          // 83: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 84: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 85: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 86: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 87: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 88: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 89: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 90: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 91: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 92: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 93: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 94: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 95: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 96: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 97: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 98: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 99: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 100: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 101: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
@@ -6665,109 +6676,110 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	80,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
 	81,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
 	21,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	70,  // 56: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	23,  // 57: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	82,  // 58: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	7,   // 59: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	50,  // 60: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	70,  // 61: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	61,  // 62: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	25,  // 63: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	30,  // 64: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	31,  // 65: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	32,  // 66: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	26,  // 67: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	52,  // 68: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	83,  // 69: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	28,  // 70: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	84,  // 71: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	85,  // 72: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	86,  // 73: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	87,  // 74: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	27,  // 75: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	53,  // 76: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	88,  // 77: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	29,  // 78: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	66,  // 79: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	70,  // 80: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	70,  // 81: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	89,  // 82: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	58,  // 83: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	68,  // 84: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	66,  // 85: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	66,  // 86: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	35,  // 87: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	90,  // 88: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	63,  // 89: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	70,  // 90: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	61,  // 91: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	91,  // 92: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	43,  // 93: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	92,  // 94: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	44,  // 95: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	93,  // 96: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	45,  // 97: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	45,  // 98: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	77,  // 99: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	94,  // 100: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	42,  // 101: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	95,  // 102: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	41,  // 103: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	39,  // 104: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	51,  // 105: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	96,  // 106: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	37,  // 107: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	57,  // 108: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	38,  // 109: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	59,  // 110: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	40,  // 111: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	61,  // 112: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	70,  // 113: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	70,  // 114: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	70,  // 115: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	70,  // 116: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	70,  // 117: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	47,  // 118: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	55,  // 119: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	47,  // 120: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	47,  // 121: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	61,  // 122: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	61,  // 123: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	61,  // 124: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	70,  // 125: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	54,  // 126: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	71,  // 127: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	70,  // 128: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	97,  // 129: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	70,  // 130: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	70,  // 131: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	97,  // 132: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	98,  // 133: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	70,  // 134: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	70,  // 135: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	72,  // 136: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	99,  // 137: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	70,  // 138: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	13,  // 139: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	61,  // 140: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	61,  // 141: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	37,  // 142: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	100, // 143: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	5,   // 144: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 145: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	20,  // 146: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	46,  // 147: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 148: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 149: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 150: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	22,  // 151: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	48,  // 152: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 153: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	149, // [149:154] is the sub-list for method output_type
-	144, // [144:149] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	82,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	70,  // 57: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	23,  // 58: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	83,  // 59: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	7,   // 60: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	50,  // 61: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	70,  // 62: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	61,  // 63: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	25,  // 64: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	30,  // 65: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	31,  // 66: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	32,  // 67: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	26,  // 68: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	52,  // 69: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	84,  // 70: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	28,  // 71: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	85,  // 72: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	86,  // 73: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	87,  // 74: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	88,  // 75: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	27,  // 76: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	53,  // 77: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	89,  // 78: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	29,  // 79: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	66,  // 80: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	70,  // 81: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	70,  // 82: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	90,  // 83: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	58,  // 84: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	68,  // 85: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	66,  // 86: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	66,  // 87: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	35,  // 88: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	91,  // 89: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	63,  // 90: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	70,  // 91: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 92: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	92,  // 93: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	43,  // 94: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	93,  // 95: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	44,  // 96: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	94,  // 97: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	45,  // 98: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	45,  // 99: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	77,  // 100: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	95,  // 101: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	42,  // 102: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	96,  // 103: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	41,  // 104: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	39,  // 105: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	51,  // 106: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	97,  // 107: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	37,  // 108: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	57,  // 109: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	38,  // 110: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	59,  // 111: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	40,  // 112: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	61,  // 113: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	70,  // 114: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	70,  // 115: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	70,  // 116: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	70,  // 117: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	70,  // 118: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	47,  // 119: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	55,  // 120: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	47,  // 121: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	47,  // 122: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	61,  // 123: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	61,  // 124: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	61,  // 125: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	70,  // 126: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	54,  // 127: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	71,  // 128: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	70,  // 129: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	98,  // 130: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	70,  // 131: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	70,  // 132: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	98,  // 133: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	99,  // 134: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	70,  // 135: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	70,  // 136: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	72,  // 137: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	100, // 138: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	70,  // 139: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	13,  // 140: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	61,  // 141: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	61,  // 142: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	37,  // 143: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	101, // 144: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	5,   // 145: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 146: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	20,  // 147: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	46,  // 148: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 149: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 150: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 151: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	22,  // 152: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	48,  // 153: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 154: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	150, // [150:155] is the sub-list for method output_type
+	145, // [145:150] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

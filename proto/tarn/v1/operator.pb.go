@@ -2414,7 +2414,7 @@ type RenewUserRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id or name of a user that is not revoked.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// 1 minute to 1 year; default 30 days.
+	// 1 minute to 1 year; by default that of the present token.
 	Ttl           *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3171,6 +3171,7 @@ type HelloResponse struct {
 	// The end of the authority's certificate that the node has.
 	AuthorityEndsAt *timestamppb.Timestamp `protobuf:"bytes,450,opt,name=authority_ends_at,json=authorityEndsAt,proto3" json:"authority_ends_at,omitempty"`
 	OverdueBackup   *OverdueBackup         `protobuf:"bytes,451,opt,name=overdue_backup,json=overdueBackup,proto3" json:"overdue_backup,omitempty"`
+	SystemDisk      *DiskTrouble           `protobuf:"bytes,480,opt,name=system_disk,json=systemDisk,proto3" json:"system_disk,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3285,6 +3286,13 @@ func (x *HelloResponse) GetAuthorityEndsAt() *timestamppb.Timestamp {
 func (x *HelloResponse) GetOverdueBackup() *OverdueBackup {
 	if x != nil {
 		return x.OverdueBackup
+	}
+	return nil
+}
+
+func (x *HelloResponse) GetSystemDisk() *DiskTrouble {
+	if x != nil {
+		return x.SystemDisk
 	}
 	return nil
 }
@@ -4340,7 +4348,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x05known\x18\x03 \x03(\v2\x13.tarn.v1.RaftServerR\x05known\x12/\n" +
 	"\bfounders\x18\x04 \x03(\v2\x13.tarn.v1.RaftServerR\bfounders\x12!\n" +
 	"\fstill_member\x18\x05 \x01(\bR\vstillMember\x12'\n" +
-	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\"\xca\x03\n" +
+	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\"\x82\x04\n" +
 	"\rHelloResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1f\n" +
@@ -4355,7 +4363,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
 	"rules_hash\x18\xaa\x01 \x01(\tR\trulesHash\x12G\n" +
 	"\x11authority_ends_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x0fauthorityEndsAt\x12>\n" +
-	"\x0eoverdue_backup\x18\xc3\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\"\x16\n" +
+	"\x0eoverdue_backup\x18\xc3\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\x126\n" +
+	"\vsystem_disk\x18\xe0\x03 \x01(\v2\x14.tarn.v1.DiskTroubleR\n" +
+	"systemDisk\"\x16\n" +
 	"\x14GetGossipKeysRequest\"\x18\n" +
 	"\x16RotateGossipKeyRequest\"\x88\x01\n" +
 	"\x15ExchangeGossipRequest\x12\x0e\n" +
@@ -4562,16 +4572,17 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*AuditLink)(nil),                     // 71: tarn.v1.AuditLink
 	(*User)(nil),                          // 72: tarn.v1.User
 	(*OverdueBackup)(nil),                 // 73: tarn.v1.OverdueBackup
-	(*GossipKeyring)(nil),                 // 74: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 75: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 76: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 77: tarn.v1.GetRequest
-	(*MoveSharesRequest)(nil),             // 78: tarn.v1.MoveSharesRequest
-	(*ListZonesRequest)(nil),              // 79: tarn.v1.ListZonesRequest
-	(*MoveSharesResponse)(nil),            // 80: tarn.v1.MoveSharesResponse
-	(*Empty)(nil),                         // 81: tarn.v1.Empty
-	(*ListZonesResponse)(nil),             // 82: tarn.v1.ListZonesResponse
-	(*GossipKeys)(nil),                    // 83: tarn.v1.GossipKeys
+	(*DiskTrouble)(nil),                   // 74: tarn.v1.DiskTrouble
+	(*GossipKeyring)(nil),                 // 75: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 76: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 77: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 78: tarn.v1.GetRequest
+	(*MoveSharesRequest)(nil),             // 79: tarn.v1.MoveSharesRequest
+	(*ListZonesRequest)(nil),              // 80: tarn.v1.ListZonesRequest
+	(*MoveSharesResponse)(nil),            // 81: tarn.v1.MoveSharesResponse
+	(*Empty)(nil),                         // 82: tarn.v1.Empty
+	(*ListZonesResponse)(nil),             // 83: tarn.v1.ListZonesResponse
+	(*GossipKeys)(nil),                    // 84: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
 	57,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
@@ -4627,99 +4638,100 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	18,  // 50: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
 	69,  // 51: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
 	73,  // 52: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	74,  // 53: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	75,  // 54: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	76,  // 55: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	74,  // 56: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	69,  // 57: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	18,  // 58: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	53,  // 59: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	69,  // 60: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	77,  // 61: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,   // 62: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	77,  // 63: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,   // 64: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,   // 65: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,   // 66: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,   // 67: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	7,   // 68: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	78,  // 69: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	78,  // 70: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	78,  // 71: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
-	10,  // 72: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	77,  // 73: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11,  // 74: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	14,  // 75: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	79,  // 76: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	16,  // 77: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	19,  // 78: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	21,  // 79: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	22,  // 80: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	23,  // 81: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	31,  // 82: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	77,  // 83: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	25,  // 84: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	27,  // 85: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	29,  // 86: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	38,  // 87: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	30,  // 88: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	34,  // 89: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	37,  // 90: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	40,  // 91: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	41,  // 92: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	43,  // 93: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	44,  // 94: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	45,  // 95: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	51,  // 96: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	54,  // 97: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	47,  // 98: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	48,  // 99: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	55,  // 100: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	59,  // 101: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 102: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	59,  // 103: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	59,  // 104: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	59,  // 105: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 106: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 107: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 108: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	80,  // 109: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	80,  // 110: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	80,  // 111: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	59,  // 112: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	81,  // 113: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	12,  // 114: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	15,  // 115: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	82,  // 116: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	17,  // 117: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	20,  // 118: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	20,  // 119: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	20,  // 120: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	24,  // 121: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	32,  // 122: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	81,  // 123: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	26,  // 124: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	28,  // 125: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	36,  // 126: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	39,  // 127: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	36,  // 128: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	35,  // 129: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	72,  // 130: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	72,  // 131: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	42,  // 132: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	83,  // 133: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	83,  // 134: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	46,  // 135: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	52,  // 136: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	52,  // 137: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	50,  // 138: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	49,  // 139: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	49,  // 140: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	101, // [101:141] is the sub-list for method output_type
-	61,  // [61:101] is the sub-list for method input_type
-	61,  // [61:61] is the sub-list for extension type_name
-	61,  // [61:61] is the sub-list for extension extendee
-	0,   // [0:61] is the sub-list for field type_name
+	74,  // 53: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
+	75,  // 54: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	76,  // 55: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	77,  // 56: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	75,  // 57: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	69,  // 58: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	18,  // 59: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	53,  // 60: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	69,  // 61: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	78,  // 62: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,   // 63: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	78,  // 64: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,   // 65: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,   // 66: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,   // 67: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,   // 68: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,   // 69: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	79,  // 70: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	79,  // 71: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	79,  // 72: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10,  // 73: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	78,  // 74: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 75: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	14,  // 76: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	80,  // 77: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	16,  // 78: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	19,  // 79: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	21,  // 80: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	22,  // 81: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	23,  // 82: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	31,  // 83: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	78,  // 84: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	25,  // 85: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	27,  // 86: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	29,  // 87: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	38,  // 88: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	30,  // 89: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	34,  // 90: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	37,  // 91: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	40,  // 92: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	41,  // 93: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	43,  // 94: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	44,  // 95: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	45,  // 96: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	51,  // 97: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	54,  // 98: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	47,  // 99: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	48,  // 100: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	55,  // 101: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	59,  // 102: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 103: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	59,  // 104: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	59,  // 105: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	59,  // 106: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 107: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 108: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 109: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	81,  // 110: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	81,  // 111: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	81,  // 112: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	59,  // 113: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	82,  // 114: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	12,  // 115: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	15,  // 116: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	83,  // 117: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	17,  // 118: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	20,  // 119: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	20,  // 120: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	20,  // 121: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	24,  // 122: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	32,  // 123: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	82,  // 124: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	26,  // 125: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	28,  // 126: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	36,  // 127: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	39,  // 128: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	36,  // 129: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	35,  // 130: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	72,  // 131: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	72,  // 132: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	42,  // 133: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	84,  // 134: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	84,  // 135: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	46,  // 136: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	52,  // 137: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	52,  // 138: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	50,  // 139: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	49,  // 140: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	49,  // 141: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	102, // [102:142] is the sub-list for method output_type
+	62,  // [62:102] is the sub-list for method input_type
+	62,  // [62:62] is the sub-list for extension type_name
+	62,  // [62:62] is the sub-list for extension extendee
+	0,   // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }

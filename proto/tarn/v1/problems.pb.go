@@ -219,6 +219,10 @@ const (
 	ProblemKind_PROBLEM_KIND_FILES_OUTVOTED ProblemKind = 52
 	// A host serves shares without reaching the leader.
 	ProblemKind_PROBLEM_KIND_HOST_WITHOUT_LEADER ProblemKind = 53
+	// The disk with the state of a host or a control-plane node is nearly full.
+	ProblemKind_PROBLEM_KIND_SYSTEM_DISK_LOW ProblemKind = 54
+	// That disk is full, out of inodes, or read-only.
+	ProblemKind_PROBLEM_KIND_SYSTEM_DISK_FULL ProblemKind = 55
 )
 
 // Enum value maps for ProblemKind.
@@ -278,6 +282,8 @@ var (
 		51: "PROBLEM_KIND_FENCE_FAILED",
 		52: "PROBLEM_KIND_FILES_OUTVOTED",
 		53: "PROBLEM_KIND_HOST_WITHOUT_LEADER",
+		54: "PROBLEM_KIND_SYSTEM_DISK_LOW",
+		55: "PROBLEM_KIND_SYSTEM_DISK_FULL",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":         0,
@@ -334,6 +340,8 @@ var (
 		"PROBLEM_KIND_FENCE_FAILED":        51,
 		"PROBLEM_KIND_FILES_OUTVOTED":      52,
 		"PROBLEM_KIND_HOST_WITHOUT_LEADER": 53,
+		"PROBLEM_KIND_SYSTEM_DISK_LOW":     54,
+		"PROBLEM_KIND_SYSTEM_DISK_FULL":    55,
 	}
 )
 
@@ -643,7 +651,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xce\r\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\x93\x0e\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -699,7 +707,9 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x18PROBLEM_KIND_MAINTENANCE\x102\x12\x1d\n" +
 	"\x19PROBLEM_KIND_FENCE_FAILED\x103\x12\x1f\n" +
 	"\x1bPROBLEM_KIND_FILES_OUTVOTED\x104\x12$\n" +
-	" PROBLEM_KIND_HOST_WITHOUT_LEADER\x105B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	" PROBLEM_KIND_HOST_WITHOUT_LEADER\x105\x12 \n" +
+	"\x1cPROBLEM_KIND_SYSTEM_DISK_LOW\x106\x12!\n" +
+	"\x1dPROBLEM_KIND_SYSTEM_DISK_FULL\x107B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

@@ -2052,6 +2052,65 @@ func (LagReason) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
+// DiskFault says why writes to a file system fail, or soon will.
+type DiskFault int32
+
+const (
+	DiskFault_DISK_FAULT_UNSPECIFIED  DiskFault = 0
+	DiskFault_DISK_FAULT_LITTLE_SPACE DiskFault = 1
+	DiskFault_DISK_FAULT_FEW_INODES   DiskFault = 2
+	DiskFault_DISK_FAULT_NO_SPACE     DiskFault = 3
+	DiskFault_DISK_FAULT_NO_INODES    DiskFault = 4
+	DiskFault_DISK_FAULT_READ_ONLY    DiskFault = 5
+)
+
+// Enum value maps for DiskFault.
+var (
+	DiskFault_name = map[int32]string{
+		0: "DISK_FAULT_UNSPECIFIED",
+		1: "DISK_FAULT_LITTLE_SPACE",
+		2: "DISK_FAULT_FEW_INODES",
+		3: "DISK_FAULT_NO_SPACE",
+		4: "DISK_FAULT_NO_INODES",
+		5: "DISK_FAULT_READ_ONLY",
+	}
+	DiskFault_value = map[string]int32{
+		"DISK_FAULT_UNSPECIFIED":  0,
+		"DISK_FAULT_LITTLE_SPACE": 1,
+		"DISK_FAULT_FEW_INODES":   2,
+		"DISK_FAULT_NO_SPACE":     3,
+		"DISK_FAULT_NO_INODES":    4,
+		"DISK_FAULT_READ_ONLY":    5,
+	}
+)
+
+func (x DiskFault) Enum() *DiskFault {
+	p := new(DiskFault)
+	*p = x
+	return p
+}
+
+func (x DiskFault) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DiskFault) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[31].Descriptor()
+}
+
+func (DiskFault) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[31]
+}
+
+func (x DiskFault) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DiskFault.Descriptor instead.
+func (DiskFault) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+}
+
 // ShareType is a named set of extra specs that the scheduler and the share follow.
 type ShareType struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6695,8 +6754,10 @@ type ManageFinding struct {
 	MemberGuids []uint64 `protobuf:"fixed64,450,rep,packed,name=member_guids,json=memberGuids,proto3" json:"member_guids,omitempty"`
 	// The snapshots of the dataset, or of its tree, that a new copy would not get.
 	UnsentSnapshots int32 `protobuf:"varint,451,opt,name=unsent_snapshots,json=unsentSnapshots,proto3" json:"unsent_snapshots,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The share that has this dataset as a replica already.
+	TakenByShareId string `protobuf:"bytes,480,opt,name=taken_by_share_id,json=takenByShareId,proto3" json:"taken_by_share_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
@@ -6937,6 +6998,13 @@ func (x *ManageFinding) GetUnsentSnapshots() int32 {
 		return x.UnsentSnapshots
 	}
 	return 0
+}
+
+func (x *ManageFinding) GetTakenByShareId() string {
+	if x != nil {
+		return x.TakenByShareId
+	}
+	return ""
 }
 
 // BaseFinding describes how replication from a source to an existing copy would continue.
@@ -9570,7 +9638,9 @@ type User struct {
 	RevokedReason string                 `protobuf:"bytes,10,opt,name=revoked_reason,json=revokedReason,proto3" json:"revoked_reason,omitempty"`
 	// The name belonged to another user before. Policy rules that mention the name do not apply to this
 	// user.
-	FormerName    bool `protobuf:"varint,170,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
+	FormerName bool `protobuf:"varint,170,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
+	// The lifetime of the token, which a renewal keeps. It is unknown for a token from before 0.7.
+	Ttl           *durationpb.Duration `protobuf:"bytes,480,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9680,6 +9750,13 @@ func (x *User) GetFormerName() bool {
 		return x.FormerName
 	}
 	return false
+}
+
+func (x *User) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
 }
 
 // Lock is Manila's resource lock.
@@ -10508,8 +10585,10 @@ type LeftOutDataset struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	// The share or backup that it is a replica of. Empty if it is excluded.
-	ShareId       string `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	UsedBytes     int64  `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	ShareId   string `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	UsedBytes int64  `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	// The dataset lies below another share, which does not copy it either. Its bytes are part of that entry.
+	BelowShare    bool `protobuf:"varint,480,opt,name=below_share,json=belowShare,proto3" json:"below_share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10563,6 +10642,13 @@ func (x *LeftOutDataset) GetUsedBytes() int64 {
 		return x.UsedBytes
 	}
 	return 0
+}
+
+func (x *LeftOutDataset) GetBelowShare() bool {
+	if x != nil {
+		return x.BelowShare
+	}
+	return false
 }
 
 // TreeDataset is a dataset below the root of a tree.
@@ -11791,6 +11877,68 @@ func (x *Pledging) GetWait() *durationpb.Duration {
 	return nil
 }
 
+// DiskTrouble describes the file system of a daemon's data directory.
+type DiskTrouble struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Fault     DiskFault              `protobuf:"varint,1,opt,name=fault,proto3,enum=tarn.v1.DiskFault" json:"fault,omitempty"`
+	Directory string                 `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`
+	// The source of the mount, such as /dev/sda1.
+	Device        string `protobuf:"bytes,3,opt,name=device,proto3" json:"device,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskTrouble) Reset() {
+	*x = DiskTrouble{}
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskTrouble) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskTrouble) ProtoMessage() {}
+
+func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskTrouble.ProtoReflect.Descriptor instead.
+func (*DiskTrouble) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *DiskTrouble) GetFault() DiskFault {
+	if x != nil {
+		return x.Fault
+	}
+	return DiskFault_DISK_FAULT_UNSPECIFIED
+}
+
+func (x *DiskTrouble) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *DiskTrouble) GetDevice() string {
+	if x != nil {
+		return x.Device
+	}
+	return ""
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -12295,7 +12443,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xc0\b\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xec\b\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -12332,7 +12480,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"fitsBackup\x12\"\n" +
 	"\fvolume_count\x18\xb0\x03 \x01(\x05R\vvolumeCount\x12\"\n" +
 	"\fmember_guids\x18\xc2\x03 \x03(\x06R\vmemberGuids\x12*\n" +
-	"\x10unsent_snapshots\x18\xc3\x03 \x01(\x05R\x0funsentSnapshotsB\x15\n" +
+	"\x10unsent_snapshots\x18\xc3\x03 \x01(\x05R\x0funsentSnapshots\x12*\n" +
+	"\x11taken_by_share_id\x18\xe0\x03 \x01(\tR\x0etakenByShareIdB\x15\n" +
 	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -12625,7 +12774,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tprev_hash\x18\x03 \x01(\fR\bprevHash\x12\x12\n" +
-	"\x04hash\x18\x04 \x01(\fR\x04hash\"\x95\x03\n" +
+	"\x04hash\x18\x04 \x01(\fR\x04hash\"\xc3\x03\n" +
 	"\x04User\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -12645,7 +12794,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0erevoked_reason\x18\n" +
 	" \x01(\tR\rrevokedReason\x12 \n" +
 	"\vformer_name\x18\xaa\x01 \x01(\bR\n" +
-	"formerName\"\xf4\x02\n" +
+	"formerName\x12,\n" +
+	"\x03ttl\x18\xe0\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"\xf4\x02\n" +
 	"\x04Lock\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12$\n" +
@@ -12742,12 +12892,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0eleft_out_count\x18\xb9\x03 \x01(\x05R\fleftOutCount\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"d\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x01\n" +
 	"\x0eLeftOutDataset\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +
-	"used_bytes\x18\x03 \x01(\x03R\tusedBytes\"S\n" +
+	"used_bytes\x18\x03 \x01(\x03R\tusedBytes\x12 \n" +
+	"\vbelow_share\x18\xe0\x03 \x01(\bR\n" +
+	"belowShare\"S\n" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
@@ -12855,7 +13007,11 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vreplica_ids\x18\x02 \x03(\tR\n" +
 	"replicaIds\x12\x1b\n" +
 	"\tbound_ids\x18\x03 \x03(\tR\bboundIds\x12-\n" +
-	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait*\xf9\x04\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"m\n" +
+	"\vDiskTrouble\x12(\n" +
+	"\x05fault\x18\x01 \x01(\x0e2\x12.tarn.v1.DiskFaultR\x05fault\x12\x1c\n" +
+	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x16\n" +
+	"\x06device\x18\x03 \x01(\tR\x06device*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -13110,7 +13266,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x14LAG_REASON_SLOW_LINE\x10\n" +
 	"\x12\x1d\n" +
 	"\x19LAG_REASON_SOURCE_FAILING\x10\v\x12\x1a\n" +
-	"\x16LAG_REASON_CATCHING_UP\x10\fB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x16LAG_REASON_CATCHING_UP\x10\f*\xac\x01\n" +
+	"\tDiskFault\x12\x1a\n" +
+	"\x16DISK_FAULT_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17DISK_FAULT_LITTLE_SPACE\x10\x01\x12\x19\n" +
+	"\x15DISK_FAULT_FEW_INODES\x10\x02\x12\x17\n" +
+	"\x13DISK_FAULT_NO_SPACE\x10\x03\x12\x18\n" +
+	"\x14DISK_FAULT_NO_INODES\x10\x04\x12\x18\n" +
+	"\x14DISK_FAULT_READ_ONLY\x10\x05B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_types_proto_rawDescOnce sync.Once
@@ -13124,8 +13287,8 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 31)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -13158,347 +13321,351 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(HeldOrderKind)(0),            // 28: tarn.v1.HeldOrderKind
 	(DataErrors)(0),               // 29: tarn.v1.DataErrors
 	(LagReason)(0),                // 30: tarn.v1.LagReason
-	(*ShareType)(nil),             // 31: tarn.v1.ShareType
-	(*Share)(nil),                 // 32: tarn.v1.Share
-	(*WantedCopy)(nil),            // 33: tarn.v1.WantedCopy
-	(*Mirror)(nil),                // 34: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 35: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 36: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 37: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 38: tarn.v1.HistoryExtent
-	(*StateList)(nil),             // 39: tarn.v1.StateList
-	(*HistoryState)(nil),          // 40: tarn.v1.HistoryState
-	(*Serving)(nil),               // 41: tarn.v1.Serving
-	(*Fencing)(nil),               // 42: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 43: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 44: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 45: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 46: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 47: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 48: tarn.v1.Consent
-	(*LossReport)(nil),            // 49: tarn.v1.LossReport
-	(*Loss)(nil),                  // 50: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 51: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 52: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 53: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 54: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 55: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 56: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 57: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 58: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 59: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 60: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 61: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 62: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 63: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 64: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 65: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 66: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 67: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 68: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 69: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 70: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 71: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 72: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 73: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 74: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 75: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 76: tarn.v1.Host
-	(*DrainTarget)(nil),           // 77: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 78: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 79: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 80: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 81: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 82: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 83: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 84: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 85: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 86: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 87: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 88: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 89: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 90: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 91: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 92: tarn.v1.AuditLink
-	(*User)(nil),                  // 93: tarn.v1.User
-	(*Lock)(nil),                  // 94: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 95: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 96: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 97: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 98: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 99: tarn.v1.NextStep
-	(*Tree)(nil),                  // 100: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 101: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 102: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 103: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 104: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 105: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 106: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 107: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 108: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 109: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 110: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 111: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 112: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 113: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 114: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 115: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 116: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 117: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 118: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 119: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 120: tarn.v1.Pledging
-	nil,                           // 121: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 122: tarn.v1.Share.MetadataEntry
-	nil,                           // 123: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 124: tarn.v1.Replica.MetadataEntry
-	nil,                           // 125: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 126: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 127: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 128: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 129: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 130: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 131: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 132: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 133: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 134: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 135: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 136: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 137: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 138: tarn.v1.PlannedMove
+	(DiskFault)(0),                // 31: tarn.v1.DiskFault
+	(*ShareType)(nil),             // 32: tarn.v1.ShareType
+	(*Share)(nil),                 // 33: tarn.v1.Share
+	(*WantedCopy)(nil),            // 34: tarn.v1.WantedCopy
+	(*Mirror)(nil),                // 35: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 36: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 37: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 38: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 39: tarn.v1.HistoryExtent
+	(*StateList)(nil),             // 40: tarn.v1.StateList
+	(*HistoryState)(nil),          // 41: tarn.v1.HistoryState
+	(*Serving)(nil),               // 42: tarn.v1.Serving
+	(*Fencing)(nil),               // 43: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 44: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 45: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 46: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 47: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 48: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 49: tarn.v1.Consent
+	(*LossReport)(nil),            // 50: tarn.v1.LossReport
+	(*Loss)(nil),                  // 51: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 52: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 53: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 54: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 55: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 56: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 57: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 58: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 59: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 60: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 61: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 62: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 63: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 64: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 65: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 66: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 67: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 68: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 69: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 70: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 71: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 72: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 73: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 74: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 75: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 76: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 77: tarn.v1.Host
+	(*DrainTarget)(nil),           // 78: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 79: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 80: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 81: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 82: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 83: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 84: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 85: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 86: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 87: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 88: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 89: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 90: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 91: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 92: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 93: tarn.v1.AuditLink
+	(*User)(nil),                  // 94: tarn.v1.User
+	(*Lock)(nil),                  // 95: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 96: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 97: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 98: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 99: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 100: tarn.v1.NextStep
+	(*Tree)(nil),                  // 101: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 102: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 103: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 104: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 105: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 106: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 107: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 108: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 109: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 110: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 111: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 112: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 113: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 114: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 115: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 116: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 117: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 118: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 119: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 120: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 121: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 122: tarn.v1.DiskTrouble
+	nil,                           // 123: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 124: tarn.v1.Share.MetadataEntry
+	nil,                           // 125: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 126: tarn.v1.Replica.MetadataEntry
+	nil,                           // 127: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 128: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 129: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 130: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 131: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 132: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 133: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 134: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 135: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 136: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 137: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 138: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 139: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 140: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	121, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	136, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	136, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	123, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	138, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	138, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	122, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	137, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	136, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	136, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	42,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	124, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	139, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	138, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	138, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	43,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	123, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	50,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	136, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	125, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	51,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	138, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	69,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	41,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	95,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	36,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	37,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	34,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	97,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	100, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	136, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	33,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	111, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	35,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	70,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	42,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	96,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	37,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	38,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	35,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	98,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	101, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	138, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	34,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
+	112, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	36,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	136, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	38,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	53,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	136, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	39,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	136, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	138, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	39,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	54,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	138, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	40,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	138, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	136, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	138, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	48,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	49,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	136, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	47,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	45,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	44,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	136, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	43,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	46,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	49,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	50,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	138, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	48,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	46,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	45,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	138, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	44,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	47,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	107, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	120, // 52: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	136, // 53: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	64,  // 54: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	136, // 55: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	136, // 56: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	136, // 57: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	48,  // 58: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	44,  // 59: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	108, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	121, // 52: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	138, // 53: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	65,  // 54: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	138, // 55: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	138, // 56: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	138, // 57: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	49,  // 58: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	45,  // 59: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 60: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	136, // 61: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	138, // 61: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 62: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 63: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 64: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	136, // 65: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	136, // 66: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	137, // 67: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	136, // 68: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	137, // 69: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	51,  // 70: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	136, // 71: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	136, // 72: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	49,  // 73: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	63,  // 74: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	138, // 65: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	138, // 66: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	139, // 67: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	138, // 68: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	139, // 69: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	52,  // 70: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	138, // 71: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	138, // 72: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	50,  // 73: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	64,  // 74: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 75: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 76: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	136, // 77: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	136, // 78: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	136, // 79: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	124, // 80: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	69,  // 81: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	74,  // 82: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	136, // 83: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	57,  // 84: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	63,  // 85: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	55,  // 86: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	96,  // 87: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	136, // 88: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	54,  // 89: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	105, // 90: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	53,  // 91: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	115, // 92: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	117, // 93: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	118, // 94: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	119, // 95: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	136, // 96: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	138, // 77: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	138, // 78: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 79: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	126, // 80: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	70,  // 81: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	75,  // 82: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	138, // 83: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 84: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	64,  // 85: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	56,  // 86: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	97,  // 87: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	138, // 88: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	55,  // 89: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	106, // 90: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	54,  // 91: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	116, // 92: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	118, // 93: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	119, // 94: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	120, // 95: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	138, // 96: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 97: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 98: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	136, // 99: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	136, // 100: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	137, // 101: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	56,  // 102: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	138, // 99: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	138, // 100: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	139, // 101: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	57,  // 102: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	19,  // 103: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	136, // 104: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	57,  // 105: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	138, // 104: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 105: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	12,  // 106: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	38,  // 107: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	103, // 108: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	39,  // 107: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	104, // 108: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
 	30,  // 109: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	137, // 110: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	137, // 111: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	139, // 110: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	139, // 111: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	13,  // 112: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	136, // 113: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	59,  // 114: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	136, // 115: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	137, // 116: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	137, // 117: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	136, // 118: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	138, // 113: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	60,  // 114: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	138, // 115: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	139, // 116: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	139, // 117: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	138, // 118: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
 	14,  // 119: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	136, // 120: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	60,  // 121: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	136, // 122: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	61,  // 123: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	136, // 124: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	136, // 125: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	64,  // 126: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	138, // 120: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	61,  // 121: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	138, // 122: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	62,  // 123: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	138, // 124: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	138, // 125: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 126: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
 	15,  // 127: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	136, // 128: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	63,  // 129: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	66,  // 130: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	136, // 131: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	136, // 132: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	136, // 133: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	102, // 134: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	136, // 135: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	136, // 136: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	136, // 137: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 128: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	64,  // 129: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	67,  // 130: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	138, // 131: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	138, // 132: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	138, // 133: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	103, // 134: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	138, // 135: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	138, // 136: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	138, // 137: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
 	1,   // 138: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	125, // 139: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	136, // 140: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	136, // 141: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	136, // 142: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	127, // 139: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	138, // 140: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	138, // 141: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 142: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
 	0,   // 143: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
 	0,   // 144: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
 	0,   // 145: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	136, // 146: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	136, // 147: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 146: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	138, // 147: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
 	16,  // 148: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	126, // 149: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	136, // 150: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	136, // 151: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	128, // 149: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	138, // 150: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	138, // 151: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
 	17,  // 152: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	127, // 153: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	136, // 154: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	79,  // 155: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	129, // 153: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	138, // 154: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	80,  // 155: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
 	22,  // 156: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
 	20,  // 157: tarn.v1.Host.state:type_name -> tarn.v1.HostState
 	21,  // 158: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	136, // 159: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	136, // 160: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	128, // 161: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	64,  // 162: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	136, // 163: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	138, // 159: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	138, // 160: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	130, // 161: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	65,  // 162: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	138, // 163: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
 	22,  // 164: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	136, // 165: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	75,  // 166: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	136, // 167: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	78,  // 168: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	77,  // 169: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	138, // 170: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	136, // 171: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	115, // 172: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	138, // 165: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	76,  // 166: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	138, // 167: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	79,  // 168: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	78,  // 169: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	140, // 170: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	138, // 171: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	116, // 172: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
 	2,   // 173: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	129, // 174: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	136, // 175: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	130, // 176: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	136, // 177: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	136, // 178: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	137, // 179: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	137, // 180: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	131, // 174: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	138, // 175: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	132, // 176: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	138, // 177: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	138, // 178: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	139, // 179: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	139, // 180: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
 	23,  // 181: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	137, // 182: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	49,  // 183: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	89,  // 184: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	131, // 185: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	136, // 186: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	136, // 187: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	136, // 188: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	136, // 189: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	24,  // 190: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	136, // 191: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	136, // 192: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	136, // 193: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 194: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	98,  // 195: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 196: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	136, // 197: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 198: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	49,  // 199: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 200: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 201: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	136, // 202: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	101, // 203: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	132, // 204: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	104, // 205: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	133, // 206: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	101, // 207: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	103, // 208: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	137, // 209: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	136, // 210: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	106, // 211: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	136, // 212: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	100, // 213: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	134, // 214: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 215: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	136, // 216: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	135, // 217: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	113, // 218: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	107, // 219: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	136, // 220: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 221: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	136, // 222: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	136, // 223: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	136, // 224: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	137, // 225: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	226, // [226:226] is the sub-list for method output_type
-	226, // [226:226] is the sub-list for method input_type
-	226, // [226:226] is the sub-list for extension type_name
-	226, // [226:226] is the sub-list for extension extendee
-	0,   // [0:226] is the sub-list for field type_name
+	139, // 182: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	50,  // 183: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	90,  // 184: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	133, // 185: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	138, // 186: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	138, // 187: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	138, // 188: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	138, // 189: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	139, // 190: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	24,  // 191: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	138, // 192: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	138, // 193: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 194: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 195: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	99,  // 196: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 197: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	138, // 198: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 199: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	50,  // 200: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 201: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 202: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	138, // 203: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	102, // 204: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	134, // 205: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	105, // 206: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	135, // 207: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	102, // 208: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	104, // 209: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	139, // 210: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	138, // 211: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	107, // 212: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	138, // 213: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	101, // 214: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	136, // 215: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 216: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	138, // 217: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	137, // 218: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	114, // 219: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	108, // 220: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	138, // 221: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 222: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	138, // 223: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	138, // 224: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	138, // 225: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	139, // 226: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	31,  // 227: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	228, // [228:228] is the sub-list for method output_type
+	228, // [228:228] is the sub-list for method input_type
+	228, // [228:228] is the sub-list for extension type_name
+	228, // [228:228] is the sub-list for extension extendee
+	0,   // [0:228] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -13514,8 +13681,8 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      31,
-			NumMessages:   105,
+			NumEnums:      32,
+			NumMessages:   106,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

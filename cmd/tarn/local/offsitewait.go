@@ -1,0 +1,34 @@
+package local
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/command"
+)
+
+// OffsiteWaitCmd is `tarn offsite wait`.
+type OffsiteWaitCmd struct {
+	Timeout time.Duration `help:"How long to wait." default:"12h"`
+}
+
+// Run waits until the copies have the states that home had when the command began.
+func (c *OffsiteWaitCmd) Run(ctx context.Context, a *App) error {
+	began := time.Now()
+	return onBox(func(b box) error {
+		return a.API.AwaitReady(ctx, "the copies", c.Timeout, func(context.Context) string {
+			view, err := agent.ReadLocalView(b.cfg)
+			switch late := slices.DeleteFunc(view.Behind, func(by time.Duration) bool { return by <= time.Since(began) }); {
+			case err != nil:
+				return "the agent does not run"
+			case len(view.Behind) == 0:
+				return "home has not answered, or no imported pool has a copy"
+			case len(late) > 0:
+				return command.Plural(len(late), "dataset") + " behind"
+			}
+			return ""
+		})
+	})
+}
