@@ -11,6 +11,7 @@ export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath
 
 # Pinned tools. They live in .tools/bin and never in go.mod.
 BUF_VERSION         := v1.75.0
+OPENAPI_VERSION     := v2.34.0
 PROTOC_GEN_GO       := v1.36.12
 PROTOC_GEN_CONNECT  := v1.21.1
 STATICCHECK_VERSION := v0.8.2
@@ -180,18 +181,25 @@ dash: ## Check dashboards, alert rules and metric names.
 	go test -count=1 ./metrics/...
 
 .PHONY: generate
-generate: tools-proto ## Regenerate the protobuf and Connect code.
+generate: tools-proto ## Regenerate the protobuf and Connect code, the OpenAPI file and the reference of methods.
 	PATH=$(TOOLS):$$PATH buf format -w
 	PATH=$(TOOLS):$$PATH buf lint
 	PATH=$(TOOLS):$$PATH buf generate
+	go test ./controlplane/gate -run TestMethodReference -update
+
+GENERATED := proto docs/reference/methods.md
 
 .PHONY: checkgenerate
 checkgenerate: generate breaking ## Fail if the generated code is not what the .proto files say.
-	@test -z "$$(git status --porcelain -- proto)" || { git --no-pager diff --stat -- proto; git status --short -- proto; \
+	@test -z "$$(git status --porcelain -- $(GENERATED))" || { git --no-pager diff --stat -- $(GENERATED); git status --short -- $(GENERATED); \
 	  echo "generated code differs: run make generate and commit"; exit 1; }
 
 .PHONY: tools-proto
-tools-proto: $(TOOLS)/buf-$(BUF_VERSION) $(TOOLS)/gen-$(PROTOC_GEN_GO)-$(PROTOC_GEN_CONNECT)
+tools-proto: $(TOOLS)/buf-$(BUF_VERSION) $(TOOLS)/gen-$(PROTOC_GEN_GO)-$(PROTOC_GEN_CONNECT) $(TOOLS)/openapi-$(OPENAPI_VERSION)
+
+$(TOOLS)/openapi-$(OPENAPI_VERSION):
+	GOBIN=$(TOOLS) go install github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv2@$(OPENAPI_VERSION)
+	@touch $@
 
 $(TOOLS)/buf-$(BUF_VERSION):
 	GOBIN=$(TOOLS) go install github.com/bufbuild/buf/cmd/buf@$(BUF_VERSION)

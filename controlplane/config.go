@@ -26,6 +26,8 @@ type Config struct {
 	// Advertise is host:port under which others reach Listen. Default: Listen,
 	// which then must not be a wildcard.
 	Advertise string `toml:"advertise"`
+	// DNSNames are further names in the node's certificate, such as one that all nodes share.
+	DNSNames []string `toml:"dns_names"`
 	// Join names other control-plane nodes, host:port; one is enough.
 	Join []string `toml:"join"`
 	// BootstrapExpect is how many empty nodes bootstrap a new cluster together, up to 9. With 0 this

@@ -23,6 +23,7 @@ func (c Config) Validate() []error {
 	for _, a := range c.Join {
 		v.Reachable("join", a)
 	}
+	v.DNSNames("dns_names", c.DNSNames)
 	v.Listens("admin.listen", c.Admin.Listen)
 	c.Gossip.Validate(v)
 	c.Raft.validate(v)

@@ -41,23 +41,26 @@ type Node struct {
 	authority *identity.CA
 	// othersUpkeep is set while this node leads.
 	othersUpkeep atomic.Pointer[[]problem.NodeUpkeep]
-	fsm          *raftfsm.FSM
-	soft         *observe.State
-	leases       *observe.Leases
-	stream       *consensus.StreamLayer
-	consensus    *consensus.Node
-	peers        *peers
-	quorum       *quorum
-	commands     *commandLog
-	gate         *versionGate
-	loop         *reconcile.Loop
-	handler      http.Handler
-	services     api.Config
-	registry     *prometheus.Registry
-	counters     *metrics.ControlPlane
-	gossip       *control.Node
-	audit        *audit.File
-	policies     *policyFile
+	// keystone is nil if none is configured. keystoneError is the result of its last check.
+	keystone      *keystone.Client
+	keystoneError atomic.Pointer[string]
+	fsm           *raftfsm.FSM
+	soft          *observe.State
+	leases        *observe.Leases
+	stream        *consensus.StreamLayer
+	consensus     *consensus.Node
+	peers         *peers
+	quorum        *quorum
+	commands      *commandLog
+	gate          *versionGate
+	loop          *reconcile.Loop
+	handler       http.Handler
+	services      api.Config
+	registry      *prometheus.Registry
+	counters      *metrics.ControlPlane
+	gossip        *control.Node
+	audit         *audit.File
+	policies      *policyFile
 }
 
 // NodeID returns the id of the node with this data directory, and generates one if the directory is
@@ -209,9 +212,10 @@ func (n *Node) openAPI() error {
 	// nil.
 	var cloud gate.Keystone
 	if n.cfg.Keystone.URL != "" {
-		if cloud, err = keystone.New(n.cfg.Keystone); err != nil {
+		if n.keystone, err = keystone.New(n.cfg.Keystone); err != nil {
 			return err
 		}
+		cloud = n.keystone
 	}
 	n.services = api.Config{
 		NodeID:        n.id,
@@ -292,6 +296,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return renewer.Run(ctx) })
 	group.Go(func() error { return n.audit.Follow(ctx, n.fsm, n.log) })
 	group.Go(func() error { return n.followPolicy(ctx) })
+	group.Go(func() error { return n.watchKeystone(ctx) })
 	group.Go(func() error { return n.followRevocations(ctx, l) })
 	group.Go(func() error { return n.gossip.Run(ctx) })
 	group.Go(func() error { return n.quorum.Run(ctx) })

@@ -154,7 +154,7 @@ func (n *Node) askMembers(ctx context.Context, servers []consensus.Server) (all 
 		limited, cancel := context.WithTimeout(ctx, askVersion)
 		said, err := n.peers.hello(limited, s.Addr, consensus.Server{ID: n.id, Addr: n.cfg.Advertise})
 		cancel()
-		upkeep = append(upkeep, problem.NodeUpkeep{ID: s.ID, Address: s.Addr, AuthorityEnds: said.GetAuthorityEndsAt(), Backup: said.GetOverdueBackup(), Disk: said.GetSystemDisk()})
+		upkeep = append(upkeep, problem.NodeUpkeep{ID: s.ID, Address: s.Addr, AuthorityEnds: said.GetAuthorityEndsAt(), Backup: said.GetOverdueBackup(), Disk: said.GetSystemDisk(), KeystoneError: said.GetKeystoneError()})
 		// Skip members that do not answer or are too old to send a hash; other checks report those.
 		if hash := said.GetRulesHash(); err == nil && hash != "" && hash != n.policies.Policy().Hash() {
 			all = append(all, fmt.Sprintf("node %s at %s follows other rules for people than node %s", s.ID, s.Addr, n.id))

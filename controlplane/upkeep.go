@@ -2,6 +2,7 @@ package controlplane
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"tarn/controlplane/api"
 	"tarn/controlplane/problem"
 	"tarn/internal/extraspec"
+	"tarn/internal/loop"
 	"tarn/internal/sysdisk"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -29,12 +31,25 @@ func (n *Node) upkeep() api.Upkeep {
 		Own: func() problem.NodeUpkeep {
 			_, _, authority := n.material.Dates()
 			own := problem.NodeUpkeep{ID: n.id, Address: n.cfg.Advertise, AuthorityEnds: timestamppb.New(authority), Disk: sysdisk.Look(n.cfg.DataDir)}
+			own.KeystoneError = *cmp.Or(n.keystoneError.Load(), new(string))
 			if since, _ := NewestBackup(n.cfg.DataDir); !since.IsZero() && time.Since(since) > BackupPatience && time.Since(started) > timerDelay {
 				own.Backup = &tarnv1.OverdueBackup{Since: timestamppb.New(since)}
 			}
 			return own
 		},
 	}
+}
+
+// watchKeystone checks Keystone twice a minute, so that its outage is known before a program needs it.
+func (n *Node) watchKeystone(ctx context.Context) error {
+	for n.keystone != nil && loop.Sleep(ctx, 30*time.Second) == nil {
+		text := ""
+		if err := n.keystone.Check(ctx); err != nil {
+			text = strings.ToValidUTF8(fmt.Sprintf("%.300s", strings.Join(strings.Fields(err.Error()), " ")), "")
+		}
+		n.keystoneError.Store(&text)
+	}
+	return nil
 }
 
 // BackupPatience is how old the newest backup of the control plane may be.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/controlplane/consensus"
+	"tarn/internal/cause"
 	"tarn/internal/loop"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	"tarn/raftfsm"
@@ -60,7 +61,7 @@ func (g *versionGate) pass(ctx context.Context, cmd *raftv1.Command) error {
 	if behind := g.Behind(); len(behind) > 0 {
 		why = strings.Join(behind, "; ")
 	}
-	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Message: fmt.Sprintf(
+	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Reason: cause.NeedsUpgrade, Message: fmt.Sprintf(
 		"this needs command version %d and the cluster is at %d until every control-plane node can apply more: %s; upgrade these nodes and repeat", needs, have, why)}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -48,7 +49,7 @@ func (tx *txn) connectShare(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Ho
 			return missing("share_network", "share network", id)
 		}
 		if sub = SubnetIn(n, tx.zoneOf(h, r.GetPool())); sub == nil {
-			return refuse(FailedPrecondition, "pool", "the share network has no subnet there; place again")
+			return refuseFor(cause.NoPlace, "pool", "the share network has no subnet there; place again")
 		}
 	}
 	if err := tx.address(share, sub); err != nil {
@@ -62,7 +63,7 @@ func (tx *txn) connectShare(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Ho
 func (tx *txn) connectReplica(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
 	zone := tx.zoneOf(h, r.GetPool())
 	if why := tx.s.Unreachable(share); why != nil && why(h, zone) != "" {
-		return refuse(FailedPrecondition, "host_id", "%s: %s", h.GetName(), why(h, zone))
+		return refuseFor(cause.NoPlace, "host_id", "%s: %s", h.GetName(), why(h, zone))
 	}
 	n, ok := tx.s.ShareNetwork(share.GetShareNetworkId())
 	if !ok {
@@ -189,10 +190,10 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 	case !from.has(wanted):
 		return refuse(InvalidArgument, "extra_specs."+extraspec.AddressKey, "%s is not in the ranges of %s", address, name)
 	case reserved[address] != "" && len(tx.s.ReplicasOfShare(reserved[address])) == 0:
-		return refuse(FailedPrecondition, "extra_specs."+extraspec.AddressKey,
+		return refuseFor(cause.InUse, "extra_specs."+extraspec.AddressKey,
 			"a share that was deleted by force may still be served at %s; start or remove its host, or choose another address", address)
 	case reserved[address] != "":
-		return refuse(FailedPrecondition, "extra_specs."+extraspec.AddressKey,
+		return refuseFor(cause.NotReported, "extra_specs."+extraspec.AddressKey,
 			"the host of share %s has not confirmed that it dropped %s; try again, or see `tarn share show %[1]s`", reserved[address], address)
 	case used[address]:
 		return refuse(AlreadyExists, "extra_specs."+extraspec.AddressKey, "%s is in use; choose another address", address)

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -35,7 +36,7 @@ func usesBackup(cmd *raftv1.Command) bool {
 // checkBackupHost refuses a replica of a backup on a host that cannot keep one.
 func checkBackupHost(s *tarnv1.Share, h *tarnv1.Host) *Error {
 	if IsBackup(s) && !KeepsBackups(h) {
-		return refuse(FailedPrecondition, "host_id", "the agent of host %s cannot keep a backup yet; upgrade it", h.GetName())
+		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot keep a backup yet; upgrade it", h.GetName())
 	}
 	return nil
 }
@@ -43,7 +44,7 @@ func checkBackupHost(s *tarnv1.Share, h *tarnv1.Host) *Error {
 // checkNewBackup refuses a new backup whose first replica, r, is not a dataset that is adopted in place.
 func checkNewBackup(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
 	if IsBackup(s) && (r.GetManagedFrom() == "" || !s.GetInPlace() || s.GetPath() != "") {
-		return refuse(FailedPrecondition, "share_type", "is for backups of datasets that exist: `tarn replicate DATASET --to HOST --backup` makes one")
+		return refuseFor(cause.Unsupported, "share_type", "is for backups of datasets that exist: `tarn replicate DATASET --to HOST --backup` makes one")
 	}
 	return checkBackupHost(s, h)
 }

@@ -45,6 +45,8 @@ func (c Code) String() string {
 // where there is one, the next step.
 type Error struct {
 	Code Code
+	// Reason is set with FailedPrecondition.
+	Reason tarnv1.RefusalReason
 	// Field of the request that broke the rule; empty when no single one did.
 	Field   string
 	Message string
@@ -62,6 +64,11 @@ func (e *Error) Error() string {
 
 func refuse(code Code, field, format string, args ...any) *Error {
 	return &Error{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}
+}
+
+// refuseFor returns the refusal of a command that the present state does not allow.
+func refuseFor(reason tarnv1.RefusalReason, field, format string, args ...any) *Error {
+	return &Error{Code: FailedPrecondition, Reason: reason, Field: field, Message: fmt.Sprintf(format, args...)}
 }
 
 func missing(field, kind, id string) *Error {

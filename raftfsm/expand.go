@@ -84,7 +84,7 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 		if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_UNSPECIFIED {
 			states++
 		}
-		if r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && !MayBeAway(r) {
+		if r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && !MayBeAway(r) && s.AccessWaitsFor(share, r) {
 			rules = max(rules, accessOf(share, r))
 		}
 		for _, l := range out.GetLosses() {
@@ -244,8 +244,9 @@ func (s *state) deletingStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 // a replica the rule is queued.
 func (s *state) ruleState(rule *tarnv1.AccessRule) tarnv1.AccessRuleState {
 	applied, failed, some := true, false, false
+	share, _ := s.Share(rule.GetShareId())
 	for r := range s.replicasOf(rule.GetShareId()) {
-		if !takesPartInAccess(r) {
+		if !s.ruleWaitsFor(share, rule, r) {
 			continue
 		}
 		some = true

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -92,9 +93,9 @@ func (tx *txn) forceAsLastResort(s *tarnv1.Share) *Error {
 	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
 		return nil
 	case f.GetConsent() == nil:
-		return refuse(FailedPrecondition, "last_resort", "nobody has agreed to force promotion %s", f.GetOpId())
+		return refuseFor(cause.NeedsConsent, "last_resort", "nobody has agreed to force promotion %s", f.GetOpId())
 	case awaitsSecond(f):
-		return refuse(FailedPrecondition, "last_resort", "a second person has to agree to force promotion %s", f.GetOpId())
+		return refuseFor(cause.NeedsConsent, "last_resort", "a second person has to agree to force promotion %s", f.GetOpId())
 	}
 	next := changeShare(s)
 	next.Fencing.Mode, next.Fencing.QuiesceUntil = tarnv1.PromotionMode_PROMOTION_MODE_FORCED, nil
@@ -108,5 +109,5 @@ func (tx *txn) checkUnforced(c *raftv1.CancelPromotion, consent *tarnv1.Consent)
 	if !c.GetUnlessForced() || consent == nil || tx.s.minVersion < Version7 {
 		return nil
 	}
-	return refuse(FailedPrecondition, "unless_forced", "somebody has agreed to force promotion %s", c.GetOpId())
+	return refuseFor(cause.Conflict, "unless_forced", "somebody has agreed to force promotion %s", c.GetOpId())
 }

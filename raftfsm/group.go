@@ -5,6 +5,7 @@ import (
 	"iter"
 	"strings"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -86,9 +87,9 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 	case s.GetTree() == nil || h.GetOffsite():
 		return nil
 	case !KeepsInPlace(h):
-		return refuse(FailedPrecondition, "host_id", "the agent of host %s cannot keep a tree yet; upgrade it", h.GetName())
+		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot keep a tree yet; upgrade it", h.GetName())
 	case Cloned(s) && h.GetCapabilities()[PastCapability] != "true":
-		return refuse(FailedPrecondition, "host_id", "the agent of host %s cannot clone a tree yet; upgrade it", h.GetName())
+		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot clone a tree yet; upgrade it", h.GetName())
 	case s.GetInPlace() == s.GetTree().GetContainer() || root != asked.GetPool() && !isBelow(root, asked.GetPool()):
 		return refuse(InvalidArgument, "dataset", "the root of a tree must be in place on pool %q, or be a container there", asked.GetPool())
 	}
@@ -98,7 +99,7 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 		// The source of a backup leaves out the other shares below it.
 		overlaps := name == root || isBelow(name, root) && !(IsBackup(s) && s.GetFencing() == nil) || isBelow(root, name) && !IsSource(other, r)
 		if other.GetTree() != nil && Cloned(other) == Cloned(s) && overlaps {
-			return refuse(FailedPrecondition, "dataset", "the tree %s overlaps %s of host %s, which is group %q", root, name, h.GetName(), other.GetName())
+			return refuseFor(cause.InUse, "dataset", "the tree %s overlaps %s of host %s, which is group %q", root, name, h.GetName(), other.GetName())
 		}
 	}
 	return tx.s.CheckGroupSpecs(s.GetReplicationType(), s)
@@ -108,13 +109,13 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 func (s *state) CheckGroupSpecs(kind tarnv1.ReplicationType, share *tarnv1.Share) *Error {
 	switch {
 	case kind != tarnv1.ReplicationType_REPLICATION_TYPE_DR:
-		return refuse(FailedPrecondition, "share_type", "the copies of a group are not mounted: it needs replication_type=dr")
+		return refuseFor(cause.Unsupported, "share_type", "the copies of a group are not mounted: it needs replication_type=dr")
 	case WantsAddress(share) && s.minVersion < Version9:
-		return refuse(FailedPrecondition, "share_type", "a group cannot have a service address until all control-plane nodes are upgraded")
+		return refuseFor(cause.NeedsUpgrade, "share_type", "a group cannot have a service address until all control-plane nodes are upgraded")
 	case share.GetShareNetworkId() != "":
-		return refuse(FailedPrecondition, "share_network", "a group cannot be in a share network")
+		return refuseFor(cause.Unsupported, "share_network", "a group cannot be in a share network")
 	case WantsAddress(share) && share.GetTree().GetContainer():
-		return refuse(FailedPrecondition, "share_type", "the root of this group is a container, which clients cannot mount at a service address")
+		return refuseFor(cause.Unsupported, "share_type", "the root of this group is a container, which clients cannot mount at a service address")
 	}
 	return nil
 }

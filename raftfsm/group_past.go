@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -70,9 +71,9 @@ func (tx *txn) checkTreeRevert(s *tarnv1.Share, method Method) *Error {
 	switch host, _ := tx.s.Host(owner.GetHostId()); {
 	case IsMember(s) && len(below) == 0:
 	case tx.s.minVersion < Version9 || host.GetCapabilities()[PastCapability] != "true":
-		return refuse(FailedPrecondition, "id", "share %q has members of its group below it; upgrade tarn on its host and on all control-plane nodes to revert it", s.GetName())
+		return refuseFor(cause.NeedsUpgrade, "id", "share %q has members of its group below it; upgrade tarn on its host and on all control-plane nodes to revert it", s.GetName())
 	case !isReverting(s) && slices.ContainsFunc(below, isReverting):
-		return refuse(FailedPrecondition, "id", "a member below share %q is being reverted; wait until it is available", s.GetName())
+		return refuseFor(cause.Busy, "id", "a member below share %q is being reverted; wait until it is available", s.GetName())
 	}
 	return nil
 }

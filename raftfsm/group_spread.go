@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -212,13 +213,13 @@ func (tx *txn) promoteMember(m, group *tarnv1.Share, r *tarnv1.Replica, c *raftv
 func (tx *txn) checkLeftBehind(m *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica) *Error {
 	switch {
 	case c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
-		return refuse(FailedPrecondition, "id", "it has no copy on %s yet; nothing was stopped: promote when the copy is in sync", r.GetHost())
+		return refuseFor(cause.NotInSync, "id", "it has no copy on %s yet; nothing was stopped: promote when the copy is in sync", r.GetHost())
 	case c.GetConsent().GetMaxLoss() != nil:
-		return refuse(FailedPrecondition, "max_loss", "it has no copy on %s, so all its data would stay behind; promote without --max-loss", r.GetHost())
+		return refuseFor(cause.NeedsConsent, "max_loss", "it has no copy on %s, so all its data would stay behind; promote without --max-loss", r.GetHost())
 	}
 	for other := range tx.s.replicasOf(m.GetId()) {
 		if HasData(other) && !MayBeAway(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
-			return refuse(FailedPrecondition, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
+			return refuseFor(cause.WouldLoseData, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
 		}
 	}
 	return nil
@@ -230,7 +231,7 @@ func (tx *txn) activateMember(m *tarnv1.Share, c *raftv1.Activate) *Error {
 	if InPromotion(m, c.GetOpId()) {
 		at, ok := slices.BinarySearchFunc(c.GetMembers(), m.GetId(), func(a *raftv1.Activate, id string) int { return strings.Compare(a.GetShareId(), id) })
 		if !ok {
-			return refuse(FailedPrecondition, "members", "it is not ready to move")
+			return refuseFor(cause.Busy, "members", "it is not ready to move")
 		}
 		_, err := tx.activate(c.GetMembers()[at])
 		return err

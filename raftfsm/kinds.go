@@ -69,7 +69,8 @@ var recordKinds = []recordKind{
 		keptAuditIndexes()...),
 	kindOf(func(s *state) **table[raftv1.UserRecord] { return &s.users }, nil,
 		index[raftv1.UserRecord]{less: func(a, b *raftv1.UserRecord) bool { return a.GetUser().GetId() < b.GetUser().GetId() }},
-		sparse(by((*raftv1.UserRecord).GetTokenHash), func(r *raftv1.UserRecord) bool { return r.GetTokenHash() != "" })),
+		sparse(by((*raftv1.UserRecord).GetTokenHash), func(r *raftv1.UserRecord) bool { return r.GetTokenHash() != "" }),
+		sparse(by((*raftv1.UserRecord).GetFormerTokenHash), func(r *raftv1.UserRecord) bool { return r.GetFormerTokenHash() != "" })),
 	kindOf(func(s *state) **table[raftv1.KeptOutcome] { return &s.outcomes }, (*loader).outcome,
 		outcomeIndexes()...),
 	kindOf(func(s *state) **table[tarnv1.PurgeOrder] { return &s.removals }, (*loader).removal,
@@ -118,7 +119,8 @@ const (
 
 	hostByName = 1
 
-	userByToken = 1
+	userByToken       = 1
+	userByFormerToken = 2
 
 	removalByHost = 1
 )

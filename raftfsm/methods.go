@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -159,15 +160,15 @@ func (s *state) CheckMethod(method Method, field string, share *tarnv1.Share) *E
 		if share.GetTree() == nil {
 			words = append(words, "MEMBER", share.GetId())
 		}
-		return refuse(FailedPrecondition, field, "share %q %s", share.GetName(), strings.NewReplacer(words...).Replace(text))
+		return refuseFor(cause.Unsupported, field, "share %q %s", share.GetName(), strings.NewReplacer(words...).Replace(text))
 	}
 	switch text := s.reachOf(method, share).refusal; {
 	case text == "":
 		return nil
 	case Mirrored(share):
-		return refuse(FailedPrecondition, field, "%s", text)
+		return refuseFor(cause.Unsupported, field, "%s", text)
 	default:
-		return refuse(FailedPrecondition, field, "share %q %s", share.GetName(), strings.ReplaceAll(text, "GROUP", share.GetGroupId()))
+		return refuseFor(cause.Unsupported, field, "share %q %s", share.GetName(), strings.ReplaceAll(text, "GROUP", share.GetGroupId()))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -40,9 +41,9 @@ func usesCopiesOf10(cmd *raftv1.Command) bool {
 func checkOffsite(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
 	switch {
 	case !h.GetOffsite() && IsOffsite(asked):
-		return refuse(FailedPrecondition, "offsite", "host %s is not off-site, and has no other replica of the share; the replica has the RPO and the rate limit of its share", h.GetName())
+		return refuseFor(cause.Unsupported, "offsite", "host %s is not off-site, and has no other replica of the share; the replica has the RPO and the rate limit of its share", h.GetName())
 	case h.GetOffsite() && asked.GetManagedFrom()+asked.GetDataset()+asked.GetContainer() != "":
-		return refuse(FailedPrecondition, "dataset", "off-site host %s names its datasets itself, and takes over none that exist", h.GetName())
+		return refuseFor(cause.Unsupported, "dataset", "off-site host %s names its datasets itself, and takes over none that exist", h.GetName())
 	}
 	return nil
 }
@@ -58,7 +59,7 @@ func (tx *txn) setReplicaOffsite(c *raftv1.SetReplicaOffsite) (*tarnv1.Replica, 
 		return nil, missing("id", "replica", c.GetId())
 	}
 	if !MayBeAway(old) && !tx.makeLocal(old) {
-		return nil, refuse(FailedPrecondition, "id", "the replica is not off-site, and no second one on its host, so it has the RPO and the rate limit of its share: see `tarn share set --help`")
+		return nil, refuseFor(cause.Unsupported, "id", "the replica is not off-site, and no second one on its host, so it has the RPO and the rate limit of its share: see `tarn share set --help`")
 	}
 	next := proto.CloneOf(old)
 	next.Offsite = offsiteSettings(c.GetOffsite(), !IsOffsite(old))
@@ -97,10 +98,7 @@ const maxDeletedSnapshots = 2000
 // noteDeletion tells the replicas that may be away of a deleted snapshot. An off-site host notices a deletion by itself,
 // and has to be told only of a state that gets its name back.
 func (tx *txn) noteDeletion(snap *tarnv1.Snapshot) {
-	deleted := &tarnv1.DeletedSnapshot{Id: snap.GetId()}
-	if snap.GetFromHistory() {
-		deleted.FormerName = snap.GetManagedFrom()
-	}
+	deleted := deletionOf(snap)
 	for _, r := range tx.s.ReplicasOfShare(snap.GetShareId()) {
 		if tx.s.minVersion >= Version10 && (IsLocalCopy(r) || IsOffsite(r) && deleted.GetFormerName() != "") {
 			next := proto.CloneOf(r)

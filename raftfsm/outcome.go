@@ -80,7 +80,7 @@ func (s *state) Outcome(actor string, key *raftv1.RequestKey) (*Result, bool) {
 	}
 	res := &Result{Repeated: true}
 	if no := kept.GetRefusal(); no != nil {
-		res.Err = &Error{Code: Code(no.GetCode()), Field: no.GetField(), Message: no.GetMessage(), Quota: no.GetQuota()}
+		res.Err = &Error{Code: Code(no.GetCode()), Reason: no.GetReason(), Field: no.GetField(), Message: no.GetMessage(), Quota: no.GetQuota()}
 		return res, true
 	}
 	res.Record = recordOf(kept)
@@ -100,6 +100,9 @@ func (s *state) withOutcome(index uint64, cmd *raftv1.Command, record proto.Mess
 	}
 	if refusal != nil {
 		kept.Refusal = &raftv1.Refusal{Code: uint32(refusal.Code), Field: refusal.Field, Message: refusal.Message, Quota: refusal.Quota}
+		if s.minVersion >= Version12 {
+			kept.Refusal.Reason = refusal.Reason
+		}
 		if s.minVersion >= Version8 && len(refusal.Message) > maxRefusalText {
 			kept.Refusal.Message = strings.ToValidUTF8(refusal.Message[:maxRefusalText], "")
 		}

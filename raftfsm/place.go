@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"strings"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -49,9 +50,9 @@ func (tx *txn) checkPlace(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 	name := tx.datasetOf(asked, s, h)
 	switch {
 	case asked.GetDataset() != "" && !s.GetInPlace():
-		return refuse(FailedPrecondition, "dataset", "is for shares in place, as `tarn replicate` makes them")
+		return refuseFor(cause.Unsupported, "dataset", "is for shares in place, as `tarn replicate` makes them")
 	case asked.GetDataset() != "" && name != asked.GetDataset():
-		return refuse(FailedPrecondition, "dataset", "the agent of host %s cannot name its datasets yet; upgrade it", h.GetName())
+		return refuseFor(cause.NeedsUpgrade, "dataset", "the agent of host %s cannot name its datasets yet; upgrade it", h.GetName())
 	case name != "" && !isBelow(name, asked.GetPool()) && !isWholePool(asked, s):
 		return refuse(InvalidArgument, "dataset", "%q is no dataset below pool %q", name, asked.GetPool())
 	case name == "" && asked.GetManagedFrom() == "":

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -32,17 +33,17 @@ func checkPrepared(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica)
 	case p == nil || isFencing(s):
 		return false, nil
 	case p.GetOpId() != c.GetOpId() && !p.GetCancelled() && planned:
-		return false, refuse(FailedPrecondition, "id", "promotion %s of replica %s is running, which catches up first; wait or cancel it",
+		return false, refuseFor(cause.PromotionRunning, "id", "promotion %s of replica %s is running, which catches up first; wait or cancel it",
 			p.GetOpId(), p.GetTargetReplicaId())
 	case p.GetOpId() != c.GetOpId():
 		return false, nil
 	case p.GetCancelled():
-		return false, refuse(FailedPrecondition, "op_id", "promotion %s was cancelled; begin a new one", c.GetOpId())
+		return false, refuseFor(cause.Ended, "op_id", "promotion %s was cancelled; begin a new one", c.GetOpId())
 	case p.GetTargetReplicaId() != r.GetId():
-		return false, refuse(FailedPrecondition, "op_id", "promotion %s is of replica %s", c.GetOpId(), p.GetTargetReplicaId())
+		return false, refuseFor(cause.Conflict, "op_id", "promotion %s is of replica %s", c.GetOpId(), p.GetTargetReplicaId())
 	}
 	if planned && !c.GetCatchUp() && awaitsSecond(p) {
-		return false, refuse(FailedPrecondition, "op_id", "promotion %s waits for a second person to agree to it", c.GetOpId())
+		return false, refuseFor(cause.NeedsConsent, "op_id", "promotion %s waits for a second person to agree to it", c.GetOpId())
 	}
 	return c.GetCatchUp(), nil
 }
@@ -92,7 +93,7 @@ func (tx *txn) beginPromotion(c *raftv1.BeginPromotion) (*tarnv1.Replica, *Error
 		return target, nil // a repetition
 	}
 	if p := preparedPromotion(s); p == nil || p.GetOpId() != c.GetOpId() {
-		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not being prepared on the share", c.GetOpId())
+		return nil, refuseFor(cause.Ended, "op_id", "promotion %q is not being prepared on the share", c.GetOpId())
 	}
 	return tx.promoteReplica(immediatePromotion(s, c.GetWait()), "")
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -126,7 +127,7 @@ func lacksTag(h *tarnv1.Host, capability, tag, purpose string) string {
 func (tx *txn) checkFollows(share *tarnv1.Share) *Error {
 	for r := range tx.s.replicasOf(share.GetId()) {
 		if why := tx.s.ReplicaUnreachable(share, r); why != "" && !isLeaving(r.GetStatus()) {
-			return refuse(FailedPrecondition, "", "the replica of share %s in zone %s could not have the address: %s",
+			return refuseFor(cause.NoPlace, "", "the replica of share %s in zone %s could not have the address: %s",
 				cmp.Or(share.GetName(), share.GetId()), r.GetAvailabilityZone(), why)
 		}
 	}

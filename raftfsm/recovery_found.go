@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -52,7 +53,7 @@ func (tx *txn) foundShare(f *raftv1.FoundCopy, rootID string, c *raftv1.BeginRec
 	case said.GetId() == "" || !isRoot && (root.GetTree() == nil || said.GetMemberName() == ""):
 		return nil, refuse(InvalidArgument, "found", "must have a share, and after it only members of its group")
 	case known && (Mirrored(s) || IsMember(s) == isRoot || !isRoot && s.GetGroupId() != rootID):
-		return nil, refuse(FailedPrecondition, "found", "the copy does not fit share %s", s.GetId())
+		return nil, refuseFor(cause.Conflict, "found", "the copy does not fit share %s", s.GetId())
 	case known:
 		return tx.followCopy(s, said, root), nil
 	case isRoot:
@@ -96,7 +97,7 @@ func (tx *txn) foundSource(s *tarnv1.Share, said *tarnv1.Replica) *Error {
 	beside := tx.s.Beside(s, said)
 	_, hasPool := poolOf(host, said.GetPool())
 	if said.GetId() == "" || !hasPool || !host.GetOffsite() && !Lends(said) || known && old != beside || beside != nil && !MayBeAway(beside) {
-		return refuse(FailedPrecondition, "found", "replica %q does not fit share %s, or is not on that pool", said.GetId(), s.GetId())
+		return refuseFor(cause.Conflict, "found", "replica %q does not fit share %s, or is not on that pool", said.GetId(), s.GetId())
 	}
 	if beside != nil && !known {
 		tx.removeReplica(beside)

@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"iter"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -81,19 +82,19 @@ func (tx *txn) purgeUnknown(c *raftv1.PurgeUnknownReplica) (*tarnv1.PurgeOrder, 
 		return nil, missing("host_id", "host", asked.GetHostId())
 	}
 	if r, exists := tx.s.Replica(asked.GetReplicaId()); exists {
-		return nil, refuse(FailedPrecondition, "replica_id", "replica %s is one of share %s; delete it instead", r.GetId(), r.GetShareId())
+		return nil, refuseFor(cause.InUse, "replica_id", "replica %s is one of share %s; delete it instead", r.GetId(), r.GetShareId())
 	}
 	if s, exists := tx.s.Share(asked.GetShareId()); exists && undecidedAbout(s, asked.GetReplicaId()) {
-		return nil, refuse(FailedPrecondition, "replica_id", "the share waits for a decision about it: adopt or dismiss it first")
+		return nil, refuseFor(cause.NeedsDecision, "replica_id", "the share waits for a decision about it: adopt or dismiss it first")
 	}
 	old, stands := tx.s.Removal(asked.GetReplicaId())
 	switch {
 	case stands && old.GetHostId() != host.GetId():
-		return nil, refuse(FailedPrecondition, "host_id", "its data on host %s are being destroyed; wait until that is done", old.GetHostId())
+		return nil, refuseFor(cause.Busy, "host_id", "its data on host %s are being destroyed; wait until that is done", old.GetHostId())
 	case stands && !old.GetKeepUnsent():
 		return old, nil
 	case !stands && tx.s.removals.len() >= maxRemovals:
-		return nil, refuse(FailedPrecondition, "replica_id", "%d such orders stand already; let the hosts do them first", maxRemovals)
+		return nil, refuseFor(cause.Busy, "replica_id", "%d such orders stand already; let the hosts do them first", maxRemovals)
 	}
 	order := &tarnv1.PurgeOrder{
 		HostId: host.GetId(), Pool: asked.GetPool(), ShareId: asked.GetShareId(), ReplicaId: asked.GetReplicaId(), Epoch: asked.GetEpoch(),
@@ -112,7 +113,7 @@ func undecidedAbout(s *tarnv1.Share, replicaID string) bool {
 // checkRemoved refuses a new replica whose id still has a removal order.
 func (tx *txn) checkRemoved(field, replicaID string) *Error {
 	if o, ordered := tx.s.Removal(replicaID); ordered {
-		return refuse(FailedPrecondition, field, "host %s is destroying the data of an earlier replica %s; wait until that is done", o.GetHostId(), replicaID)
+		return refuseFor(cause.Busy, field, "host %s is destroying the data of an earlier replica %s; wait until that is done", o.GetHostId(), replicaID)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -52,5 +53,5 @@ func checkSecond(f *tarnv1.Fencing, loss *tarnv1.LossReport) *Error {
 	if second := f.GetSecond(); second == nil || second.GetGivenBy() != "" || NothingLost(loss) {
 		return nil
 	}
-	return refuse(FailedPrecondition, "consent", "two people have to agree to a loss; another one has to promote with the same op_id and consent, or cancel")
+	return refuseFor(cause.NeedsConsent, "consent", "two people have to agree to a loss; another one has to promote with the same op_id and consent, or cancel")
 }

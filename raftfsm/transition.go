@@ -58,6 +58,12 @@ func (tx *txn) moveHost(t *raftv1.HostTransition) bool {
 	next.State = to
 	noteUpkeep(next, t)
 	tx.saveHost(old, next)
+	if to != old.GetState() && tx.s.minVersion >= Version12 {
+		for _, r := range slices.Collect(tx.s.ReplicasOnHost(old.GetId())) {
+			share, _ := tx.s.Share(r.GetShareId())
+			tx.passLostCopies(share)
+		}
+	}
 	return true
 }
 

@@ -37,7 +37,7 @@ func (tx *txn) moveReplica(t *raftv1.ReplicaTransition) bool {
 	if t.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		s = tx.settleSize(s, next, next.GetAppliedSizeGib())
 	}
-	tx.purgeRules(s)
+	tx.passLostCopies(s)
 	tx.freeFormerAddresses(next)
 	return true
 }
@@ -127,8 +127,9 @@ func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	if t.AppliedSizeGib != nil {
 		next.AppliedSizeGib = t.GetAppliedSizeGib()
 	}
-	if ids := t.GetRemovedSnapshotIds(); len(ids) > 0 && MayBeAway(next) {
-		next.Offsite.DeletedSnapshots = slices.DeleteFunc(next.Offsite.DeletedSnapshots, func(s *tarnv1.DeletedSnapshot) bool { return slices.Contains(ids, s.GetId()) })
+	removed := func(s *tarnv1.DeletedSnapshot) bool { return slices.Contains(t.GetRemovedSnapshotIds(), s.GetId()) }
+	if next.MissedDeletions = slices.DeleteFunc(next.MissedDeletions, removed); MayBeAway(next) {
+		next.Offsite.DeletedSnapshots = slices.DeleteFunc(next.Offsite.DeletedSnapshots, removed)
 	}
 	if t.GetSyncedAt() != nil && MayBeAway(next) {
 		next.Offsite.SyncedAt = t.GetSyncedAt()

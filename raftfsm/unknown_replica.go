@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -64,7 +65,7 @@ func (tx *txn) dismissUnknown(c *raftv1.DismissUnknownReplica) (*tarnv1.Share, *
 	u := unknownOf(s, c.GetReplicaId())
 	switch {
 	case u == nil:
-		return nil, refuse(FailedPrecondition, "replica_id", "the share waits for no decision about replica %s", c.GetReplicaId())
+		return nil, refuseFor(cause.Conflict, "replica_id", "the share waits for no decision about replica %s", c.GetReplicaId())
 	case u.GetDismissedBy() != "":
 		return s, nil
 	}
@@ -103,7 +104,7 @@ func checkAdoption(s *tarnv1.Share, asked *tarnv1.Replica) *Error {
 	if u == nil || u.GetHostId() == asked.GetHostId() && u.GetPool() == asked.GetPool() && asked.GetManagedFrom() == "" {
 		return nil
 	}
-	return refuse(FailedPrecondition, "id", "replica %s lies on pool %s of another host; adopt it there", asked.GetId(), u.GetPool())
+	return refuseFor(cause.Conflict, "id", "replica %s lies on pool %s of another host; adopt it there", asked.GetId(), u.GetPool())
 }
 
 // adopt turns r, a new record, into that of the unknown replica with the same id, if there is one. The

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -45,14 +46,21 @@ func (tx *txn) renewUser(c *raftv1.PutUser) (*tarnv1.User, *Error) {
 	case !exists || old.GetUser().GetRole() == "":
 		return nil, missing("id", "user", c.GetUser().GetId())
 	case old.GetUser().GetRevokedAt() != nil:
-		return nil, refuse(FailedPrecondition, "id", "user %s was revoked, for good; create another one", old.GetUser().GetName())
+		return nil, refuseFor(cause.Ended, "id", "user %s was revoked, for good; create another one", old.GetUser().GetName())
 	case c.GetUser().GetExpiresAt() == nil || c.GetTokenHash() == "":
 		return nil, refuse(InvalidArgument, "token_hash", "and an end must be set")
 	}
 	next := proto.CloneOf(old.GetUser())
 	next.ExpiresAt = c.GetUser().GetExpiresAt()
 	tx.noteLifetime(next)
-	mutable(tx.own, &tx.s.users).put(&raftv1.UserRecord{User: next, TokenHash: c.GetTokenHash()})
+	record := &raftv1.UserRecord{User: next, TokenHash: c.GetTokenHash()}
+	if next.FormerTokenEndsAt = c.GetUser().GetFormerTokenEndsAt(); next.FormerTokenEndsAt != nil {
+		record.FormerTokenHash = old.GetTokenHash()
+		if end := old.GetUser().GetExpiresAt(); compareTime(end, next.FormerTokenEndsAt) < 0 {
+			next.FormerTokenEndsAt = end
+		}
+	}
+	mutable(tx.own, &tx.s.users).put(record)
 	return next, nil
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -81,11 +82,11 @@ func (tx *txn) checkRuleFits(s *tarnv1.Share, asked *tarnv1.AccessRule) *Error {
 		return err
 	}
 	if owner, ok := tx.owner(s); ok && isLeaving(owner.GetStatus()) {
-		return refuse(FailedPrecondition, "share_id", "the share is %s", statusWord(owner.GetStatus()))
+		return refuseFor(cause.Deleted, "share_id", "the share is %s", statusWord(owner.GetStatus()))
 	}
 	for r := range tx.s.replicasOf(s.GetId()) {
 		if r.GetManualReset().GetStatus() == tarnv1.Status_STATUS_ERROR {
-			return refuse(FailedPrecondition, "share_id", "replica %s was set to error; reset it to available first", r.GetId())
+			return refuseFor(cause.Failed, "share_id", "replica %s was set to error; reset it to available first", r.GetId())
 		}
 	}
 	rules, denied := 0, 0
@@ -120,7 +121,7 @@ func (tx *txn) updateAccess(c *raftv1.UpdateAccess) (*tarnv1.AccessRule, *Error)
 		return nil, err
 	}
 	if old.GetDenied() {
-		return nil, refuse(FailedPrecondition, "id", "the access rule is being denied; allow access anew instead")
+		return nil, refuseFor(cause.Deleted, "id", "the access rule is being denied; allow access anew instead")
 	}
 	if proto.Equal(old, next) {
 		return old, nil
@@ -175,15 +176,15 @@ func (tx *txn) denyAccess(c *raftv1.DenyAccess) (*tarnv1.AccessRule, *Error) {
 func (tx *txn) purgeRules(s *tarnv1.Share) {
 	replicas := tx.s.ReplicasOfShare(s.GetId())
 	for _, rule := range slices.Collect(tx.s.AccessRulesOfShare(s.GetId())) {
-		if rule.GetDenied() && appliedEverywhere(rule, replicas) {
+		if rule.GetDenied() && tx.s.appliedEverywhere(s, rule, replicas) {
 			tx.dropRule(rule)
 		}
 	}
 }
 
-func appliedEverywhere(rule *tarnv1.AccessRule, replicas []*tarnv1.Replica) bool {
+func (s *state) appliedEverywhere(share *tarnv1.Share, rule *tarnv1.AccessRule, replicas []*tarnv1.Replica) bool {
 	return !slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool {
-		return takesPartInAccess(r) && r.GetAppliedAccessRevision() < rule.GetRevision()
+		return s.ruleWaitsFor(share, rule, r) && r.GetAppliedAccessRevision() < rule.GetRevision()
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -31,13 +32,13 @@ func (tx *txn) checkProof(s *tarnv1.Share, c *raftv1.CommitProof) *Error {
 	ack := tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK
 	switch {
 	case f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
-		return refuse(FailedPrecondition, "op_id", "a planned promotion is proved by the demotion of its owner only")
+		return refuseFor(cause.Conflict, "op_id", "a planned promotion is proved by the demotion of its owner only")
 	case !f.GetSealed():
-		return refuse(FailedPrecondition, "loss", "the target is not sealed yet, so the loss is not known")
+		return refuseFor(cause.PromotionRunning, "loss", "the target is not sealed yet, so the loss is not known")
 	case c.GetLoss() == nil || c.GetLoss().GetKeptGuid() != f.GetSealedGuid():
 		return refuse(InvalidArgument, "loss", "must be reported against the sealed snapshot %#x", f.GetSealedGuid())
 	case f.GetProof() == ack && c.GetProof() != ack:
-		return refuse(FailedPrecondition, "proof", "the owner has stopped by its own word, which is the stronger proof")
+		return refuseFor(cause.Conflict, "proof", "the owner has stopped by its own word, which is the stronger proof")
 	}
 	if err := tx.checkProofKind(s, c.GetProof()); err != nil {
 		return err
@@ -83,12 +84,12 @@ func (tx *txn) checkProofKind(s *tarnv1.Share, proof tarnv1.FencingProof) *Error
 		return nil
 	case tarnv1.FencingProof_FENCING_PROOF_OPERATOR_ATTESTED:
 		if s.GetFencing().GetAutomatic() || tx.s.minVersion > baseVersion && s.GetFencing().GetAttestation() == "" {
-			return refuse(FailedPrecondition, "proof", "no operator has attested in this promotion that the host is down")
+			return refuseFor(cause.NeedsConsent, "proof", "no operator has attested in this promotion that the host is down")
 		}
 		return nil
 	case tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK:
 		if s.GetFencing().GetFinalGuid() == 0 {
-			return refuse(FailedPrecondition, "proof", "the owner has not confirmed its demotion")
+			return refuseFor(cause.PromotionRunning, "proof", "the owner has not confirmed its demotion")
 		}
 		return nil
 	case tarnv1.FencingProof_FENCING_PROOF_LEASE_EXPIRED:
@@ -106,13 +107,13 @@ func (tx *txn) checkLeaseProof(s *tarnv1.Share) *Error {
 	}
 	h, _ := tx.s.Host(owner.GetHostId())
 	if target, _ := tx.s.Replica(s.GetFencing().GetTargetReplicaId()); MayStand(s) || !tx.s.Bound(s, target) {
-		return refuse(FailedPrecondition, "proof", "host %s serves the share without a lease; attest that the host is down instead", h.GetName())
+		return refuseFor(cause.NeedsConsent, "proof", "host %s serves the share without a lease; attest that the host is down instead", h.GetName())
 	}
 	switch h.GetFenceClass() {
 	case tarnv1.FenceClass_FENCE_CLASS_HELPER, tarnv1.FenceClass_FENCE_CLASS_KERNEL, tarnv1.FenceClass_FENCE_CLASS_WATCHDOG:
 		return nil
 	}
-	return refuse(FailedPrecondition, "proof",
+	return refuseFor(cause.NeedsConsent, "proof",
 		"nothing on host %s enforces the end of a lease; attest that the host is down instead", h.GetName())
 }
 
@@ -122,12 +123,12 @@ func (tx *txn) checkLeaseProof(s *tarnv1.Share) *Error {
 func (tx *txn) checkConsent(f *tarnv1.Fencing, loss *tarnv1.LossReport) *Error {
 	c := f.GetConsent()
 	if head := c.GetHeadGuid(); head != 0 && head != f.GetSealedGuid() {
-		return refuse(FailedPrecondition, "consent", "the target would go on from snapshot %#x, the consent is for %#x; promote again with another head_guid, or cancel",
+		return refuseFor(cause.NeedsConsent, "consent", "the target would go on from snapshot %#x, the consent is for %#x; promote again with another head_guid, or cancel",
 			f.GetSealedGuid(), head)
 	}
 	for _, lost := range loss.GetLostSnapshots() {
 		if lost.GetReplicated() && !slices.Contains(c.GetLostGuids(), lost.GetGuid()) {
-			return refuse(FailedPrecondition, "consent", "snapshot %s (%#x) was on other replicas and would be lost; name it in lost_guids, or cancel",
+			return refuseFor(cause.NeedsConsent, "consent", "snapshot %s (%#x) was on other replicas and would be lost; name it in lost_guids, or cancel",
 				lost.GetSnapshotId(), lost.GetGuid())
 		}
 	}
@@ -139,7 +140,7 @@ func (tx *txn) checkConsent(f *tarnv1.Fencing, loss *tarnv1.LossReport) *Error {
 		age = LostTime(loss, f.GetStartedAt().AsTime())
 	}
 	if allowed := c.GetMaxLoss().AsDuration(); age > allowed {
-		return refuse(FailedPrecondition, "consent",
+		return refuseFor(cause.NeedsConsent, "consent",
 			"%v of writes would be lost, the consent is for %v; promote again with a larger max_loss, or cancel", age, allowed)
 	}
 	return nil
@@ -193,17 +194,17 @@ func checkActivation(f *tarnv1.Fencing, head uint64) *Error {
 	case head == 0:
 		return refuse(InvalidArgument, "head_guid", "must be set")
 	case f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED:
-		return refuse(FailedPrecondition, "proof", "nothing proves yet that the former active replica stopped")
+		return refuseFor(cause.PromotionRunning, "proof", "nothing proves yet that the former active replica stopped")
 	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
 		if !acked || head != f.GetFinalGuid() {
-			return refuse(FailedPrecondition, "head_guid", "a planned promotion needs the final snapshot %#x on its target, which holds %#x",
+			return refuseFor(cause.NotInSync, "head_guid", "a planned promotion needs the final snapshot %#x on its target, which holds %#x",
 				f.GetFinalGuid(), head)
 		}
 		return nil
 	case !f.GetSealed() || head != f.GetSealedGuid():
-		return refuse(FailedPrecondition, "head_guid", "the target is not sealed with snapshot %#x", head)
+		return refuseFor(cause.PromotionRunning, "head_guid", "the target is not sealed with snapshot %#x", head)
 	case f.GetLoss() == nil && (!acked || head != f.GetFinalGuid()):
-		return refuse(FailedPrecondition, "loss", "the loss is not reported yet")
+		return refuseFor(cause.PromotionRunning, "loss", "the loss is not reported yet")
 	}
 	return nil
 }

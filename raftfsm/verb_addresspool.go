@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -87,12 +88,12 @@ func (tx *txn) checkAddressPool(p *tarnv1.AddressPool) *Error {
 func (tx *txn) checkUntagged(id string, s space) *Error {
 	for p := range tx.s.addressPools.all() {
 		if p.GetId() != id && poolSpace(p).overlaps(s) {
-			return refuse(FailedPrecondition, "ranges", "overlap those of address pool %s", p.GetName())
+			return refuseFor(cause.InUse, "ranges", "overlap those of address pool %s", p.GetName())
 		}
 	}
 	for n, sub := range tx.s.subnets {
 		if sub.GetId() != id && sub.GetSegmentationId() == 0 && subnetSpace(sub).overlaps(s) {
-			return refuse(FailedPrecondition, "ranges", "overlap those of share network %s, which has no VLAN", n.GetId())
+			return refuseFor(cause.InUse, "ranges", "overlap those of share network %s, which has no VLAN", n.GetId())
 		}
 	}
 	return nil
@@ -105,7 +106,7 @@ func (tx *txn) followPool(old, p *tarnv1.AddressPool) *Error {
 	moved := old.GetMode() != p.GetMode() || old.GetTag() != p.GetTag() || !slices.Equal(old.GetAvailabilityZones(), p.GetAvailabilityZones())
 	for _, s := range slices.Collect(tx.s.sharesAddressedIn(p.GetId())) {
 		if a, _ := netip.ParseAddr(s.GetServiceAddress().GetAddress()); !all.has(a) {
-			return refuse(FailedPrecondition, "ranges", "share %s has %s, which the pool must keep; first `tarn share set %[1]s --address none`", s.GetId(), a)
+			return refuseFor(cause.InUse, "ranges", "share %s has %s, which the pool must keep; first `tarn share set %[1]s --address none`", s.GetId(), a)
 		}
 		if err := tx.checkFollows(s); err != nil && moved {
 			return err
@@ -124,11 +125,11 @@ func (tx *txn) deleteAddressPool(c *raftv1.DeleteNetwork) *Error {
 		return missing("id", "address pool", id)
 	}
 	if s, used := first(tx.s.sharesAddressedIn(p.GetId())); used {
-		return refuse(FailedPrecondition, "id", "share %s has an address of the pool: `tarn share set %[1]s --address none` releases it", s.GetId())
+		return refuseFor(cause.InUse, "id", "share %s has an address of the pool: `tarn share set %[1]s --address none` releases it", s.GetId())
 	}
 	for t := range tx.s.types.all() {
 		if ref := t.GetExtraSpecs()[extraspec.AddressPoolKey]; ref == p.GetName() || ref == p.GetId() {
-			return refuse(FailedPrecondition, "id", "share type %s names the pool in %s; unset that first", t.GetName(), extraspec.AddressPoolKey)
+			return refuseFor(cause.InUse, "id", "share type %s names the pool in %s; unset that first", t.GetName(), extraspec.AddressPoolKey)
 		}
 	}
 	mutable(tx.own, &tx.s.addressPools).remove(p)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -89,10 +90,10 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	case s.GetSnapshotId() != "" || s.GetOrigin().GetGuid() == 0:
 		return refuse(InvalidArgument, "from_share_id", "a share starts from one snapshot or from one state")
 	case !source.GetCreateShareFromSnapshotSupport():
-		return refuse(FailedPrecondition, "from_share_id", "the share has no create_share_from_snapshot_support; an operator can give it that: "+
+		return refuseFor(cause.Unsupported, "from_share_id", "the share has no create_share_from_snapshot_support; an operator can give it that: "+
 			"tarn share set %s --spec snapshot_support=true --spec create_share_from_snapshot_support=true", cmp.Or(source.GetGroupId(), source.GetId()))
 	case isReverting(source) || tx.s.Paused(source):
-		return refuse(FailedPrecondition, "from_share_id", "share %s is being reverted; wait until it is available", source.GetId())
+		return refuseFor(cause.Busy, "from_share_id", "share %s is being reverted; wait until it is available", source.GetId())
 	case s.GetSizeGib() < source.GetSizeGib():
 		return refuse(InvalidArgument, "size_gib", "is %d, must be at least the source's %d", s.GetSizeGib(), source.GetSizeGib())
 	case !slices.ContainsFunc(tx.s.ReplicasOfShare(source.GetId()), samePool):
@@ -138,7 +139,7 @@ func (tx *txn) revertToState(s *tarnv1.Share, c *raftv1.RevertShare) (*tarnv1.Sh
 		// Times are whole seconds: a snapshot of the same second may be the later one.
 		earlier := snap.GetGuid() != 0 && compareTime(snap.GetTakenAt(), c.GetTakenAt()) < 0
 		if !snap.GetDeleting() && !earlier && snap.GetGuid() != c.GetGuid() {
-			return nil, refuse(FailedPrecondition, "at", "snapshot %s is later than that state, and a revert would lose it; delete it first, "+
+			return nil, refuseFor(cause.HasSnapshots, "at", "snapshot %s is later than that state, and a revert would lose it; delete it first, "+
 				"or make a new share of the state: tarn share create NAME --from %s --at %s",
 				cmp.Or(snap.GetName(), snap.GetId()), s.GetId(), c.GetTakenAt().AsTime().Format(time.RFC3339))
 		}

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -95,7 +96,7 @@ func checkHost(h *tarnv1.Host) *Error {
 // records of the host's replicas.
 func (tx *txn) checkHostChange(old, next *tarnv1.Host) *Error {
 	if old.GetOffsite() != next.GetOffsite() {
-		return refuse(FailedPrecondition, "offsite", "a host cannot become off-site, or cease to be; let it join as a new host")
+		return refuseFor(cause.Unsupported, "offsite", "a host cannot become off-site, or cease to be; let it join as a new host")
 	}
 	r, used := first(tx.s.ReplicasOnHost(old.GetId()))
 	if !used {
@@ -106,7 +107,7 @@ func (tx *txn) checkHostChange(old, next *tarnv1.Host) *Error {
 		{"availability_zone", old.GetAvailabilityZone(), next.GetAvailabilityZone()},
 	} {
 		if f.was != f.is {
-			return refuse(FailedPrecondition, f.field, "cannot change from %q to %q while the host holds replicas, %s for one; drain the host first",
+			return refuseFor(cause.HasReplicas, f.field, "cannot change from %q to %q while the host holds replicas, %s for one; drain the host first",
 				f.was, f.is, r.GetId())
 		}
 	}
@@ -129,7 +130,7 @@ func (tx *txn) zoneOf(h *tarnv1.Host, pool string) string {
 func (tx *txn) checkZones(old, next *tarnv1.Host) *Error {
 	for _, p := range next.GetPools() {
 		if was, is := tx.zoneOf(old, p.GetName()), tx.zoneOf(next, p.GetName()); was != is && tx.poolUsed(old.GetId(), p.GetName()) {
-			return refuse(FailedPrecondition, "availability_zone", "pool %s cannot move from zone %q to %q while it holds replicas; drain the host first", p.GetName(), was, is)
+			return refuseFor(cause.HasReplicas, "availability_zone", "pool %s cannot move from zone %q to %q while it holds replicas; drain the host first", p.GetName(), was, is)
 		}
 	}
 	return nil
@@ -142,7 +143,7 @@ func (tx *txn) checkDomains(old, next *tarnv1.Host) *Error {
 		if !present || was.GetReplicationDomain() == is.GetReplicationDomain() || tx.s.countReplicas(r.GetShareId()) < 2 {
 			continue
 		}
-		return refuse(FailedPrecondition, "replication_domain", "pool %s cannot leave domain %q while share %s has replicas in it",
+		return refuseFor(cause.HasReplicas, "replication_domain", "pool %s cannot leave domain %q while share %s has replicas in it",
 			r.GetPool(), was.GetReplicationDomain(), r.GetShareId())
 	}
 	return nil
@@ -215,7 +216,7 @@ func (tx *txn) setHostAdminState(c *raftv1.SetHostAdminState) (*tarnv1.Host, *Er
 // CheckDrain returns why a host cannot be drained, or nil.
 func CheckDrain(h *tarnv1.Host) *Error {
 	if h.GetOffsite() {
-		return refuse(FailedPrecondition, "admin_state", "an off-site host is not drained; create its replicas elsewhere, and delete these")
+		return refuseFor(cause.Unsupported, "admin_state", "an off-site host is not drained; create its replicas elsewhere, and delete these")
 	}
 	return nil
 }
@@ -226,7 +227,7 @@ func (tx *txn) removeHost(c *raftv1.RemoveHost) *Error {
 		return missing("id", "host", c.GetId())
 	}
 	if r, used := first(tx.s.ReplicasOnHost(h.GetId())); used {
-		return refuse(FailedPrecondition, "id", "host %s holds replicas, %s for one; drain it first", h.GetName(), r.GetId())
+		return refuseFor(cause.HasReplicas, "id", "host %s holds replicas, %s for one; drain it first", h.GetName(), r.GetId())
 	}
 	for _, o := range slices.Collect(tx.s.RemovalsOn(h.GetId())) {
 		tx.dropRemoval(o)
@@ -277,11 +278,11 @@ func (tx *txn) useJoinToken(c *raftv1.UseJoinToken) (*raftv1.JoinToken, *Error) 
 	case c.GetNodeId() == "":
 		return nil, refuse(InvalidArgument, "node_id", "must be set")
 	case tx.expired(t):
-		return nil, refuse(FailedPrecondition, "hash", "the join token has expired; make a new one")
+		return nil, refuseFor(cause.Ended, "hash", "the join token has expired; make a new one")
 	case t.GetUsedBy() == c.GetNodeId() && t.GetUsedKey() == c.GetKeyHash():
 		return t, nil
 	case t.GetUsedBy() != "":
-		return nil, refuse(FailedPrecondition, "hash", "the join token was used by node %s; make a new one", t.GetUsedBy())
+		return nil, refuseFor(cause.Ended, "hash", "the join token was used by node %s; make a new one", t.GetUsedBy())
 	}
 	next := proto.CloneOf(t)
 	next.UsedBy, next.UsedKey = c.GetNodeId(), c.GetKeyHash()
@@ -297,7 +298,7 @@ func (tx *txn) revokeJoinToken(c *raftv1.RevokeJoinToken) *Error {
 	case !ok:
 		return missing("id", "join token", c.GetId())
 	case t.GetUsedBy() != "":
-		return refuse(FailedPrecondition, "id", "the join token was used by %s; revoke that identity", t.GetUsedBy())
+		return refuseFor(cause.Ended, "id", "the join token was used by %s; revoke that identity", t.GetUsedBy())
 	}
 	mutable(tx.own, &tx.s.tokens).remove(t)
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -121,14 +122,14 @@ func (tx *txn) checkLock(l *tarnv1.Lock) *Error {
 func (tx *txn) checkLockable(l *tarnv1.Lock) *Error {
 	s, _ := tx.s.Share(l.GetShareId())
 	if owner, _ := tx.owner(s); beingRemoved(owner.GetStatus()) {
-		return refuse(FailedPrecondition, "share_id", "the share is %s", statusWord(owner.GetStatus()))
+		return refuseFor(cause.Deleted, "share_id", "the share is %s", statusWord(owner.GetStatus()))
 	}
 	switch rule, _ := tx.s.AccessRule(l.GetAccessRuleId()); {
 	case l.GetAccessRuleId() == "":
 	case rule.GetShareId() != s.GetId():
 		return missing("access_rule_id", "access rule", l.GetAccessRuleId())
 	case rule.GetDenied():
-		return refuse(FailedPrecondition, "access_rule_id", "the access rule is being denied")
+		return refuseFor(cause.Deleted, "access_rule_id", "the access rule is being denied")
 	}
 	return checkNotDeleted("share_id", s)
 }
@@ -150,7 +151,7 @@ func (tx *txn) dropLocks(locks iter.Seq[*tarnv1.Lock]) {
 func checkUnlocked(locks iter.Seq[*tarnv1.Lock]) *Error {
 	for l := range locks {
 		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_DELETE {
-			return refuse(FailedPrecondition, "id", "it is locked against deletion (%q); the lock's user or an operator can run `tarn lock delete %s`",
+			return refuseFor(cause.Locked, "id", "it is locked against deletion (%q); the lock's user or an operator can run `tarn lock delete %s`",
 				cmp.Or(l.GetLockReason(), "no reason given"), l.GetId())
 		}
 	}

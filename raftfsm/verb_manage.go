@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"slices"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -84,19 +85,19 @@ func (tx *txn) checkUnmanageable(s *tarnv1.Share) *Error {
 		return err
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 {
-		return refuse(FailedPrecondition, "id", "share has replicas, %d in all; delete or unmanage all but the active one first", n)
+		return refuseFor(cause.HasReplicas, "id", "share has replicas, %d in all; delete or unmanage all but the active one first", n)
 	}
 	if snap, has := first(tx.s.SnapshotsOfShare(s.GetId())); has {
-		return refuse(FailedPrecondition, "id", "share has snapshots, %s for one; delete or unmanage them first", snap.GetId())
+		return refuseFor(cause.HasSnapshots, "id", "share has snapshots, %s for one; delete or unmanage them first", snap.GetId())
 	}
 	if isFencing(s) {
-		return refuse(FailedPrecondition, "id", "a promotion of the share is running; wait or cancel it first")
+		return refuseFor(cause.PromotionRunning, "id", "a promotion of the share is running; wait or cancel it first")
 	}
 	switch st := tx.s.ShareStatus(s); {
 	case st == tarnv1.Status_STATUS_DELETING || st == tarnv1.Status_STATUS_ERROR_DELETING:
-		return refuse(FailedPrecondition, "status", "share is %s; its data may be gone already", statusWord(st))
+		return refuseFor(cause.Deleted, "status", "share is %s; its data may be gone already", statusWord(st))
 	case !deletable(st) && !Managing(st) && !Unmanaging(st):
-		return refuse(FailedPrecondition, "status", "share is %s; wait until it is available", statusWord(st))
+		return refuseFor(cause.OfStatus(st), "status", "share is %s; wait until it is available", statusWord(st))
 	}
 	return nil
 }
@@ -112,13 +113,13 @@ func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Err
 	case Mirrored(s):
 		return nil, tx.s.CheckMethod("UnmanageReplica", "id", s)
 	case f.GetOwnerReplicaId() == r.GetId():
-		return nil, refuse(FailedPrecondition, "id", "this is the active replica; unmanage the share, or promote another replica first")
+		return nil, refuseFor(cause.ActiveReplica, "id", "this is the active replica; unmanage the share, or promote another replica first")
 	case isFencing(s) && f.GetTargetReplicaId() == r.GetId():
-		return nil, refuse(FailedPrecondition, "id", "the replica is being promoted; wait or cancel the promotion first")
+		return nil, refuseFor(cause.PromotionRunning, "id", "the replica is being promoted; wait or cancel the promotion first")
 	case r.GetStatus() == tarnv1.Status_STATUS_DELETING || r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING:
-		return nil, refuse(FailedPrecondition, "status", "the replica is being deleted; its data may be gone already")
+		return nil, refuseFor(cause.Deleted, "status", "the replica is being deleted; its data may be gone already")
 	case tx.s.countReplicas(s.GetId()) <= WantedReplicas(s):
-		return nil, refuse(FailedPrecondition, "id", "tarn:replicas would make it anew; first run: tarn share set %s --unset-spec tarn:replicas", s.GetId())
+		return nil, refuseFor(cause.Conflict, "id", "tarn:replicas would make it anew; first run: tarn share set %s --unset-spec tarn:replicas", s.GetId())
 	}
 	return tx.markUnmanaging(r), nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -37,7 +38,7 @@ func (tx *txn) checkManagedSnapshot(s *tarnv1.Share, from string) *Error {
 		return refuse(InvalidArgument, "managed_from", "%q is tarn's own, or no name of a snapshot", from)
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 {
-		return refuse(FailedPrecondition, "share_id", "share has replicas, %d in all; manage its snapshots before it gets them", n)
+		return refuseFor(cause.HasReplicas, "share_id", "share has replicas, %d in all; manage its snapshots before it gets them", n)
 	}
 	for snap := range tx.s.SnapshotsOfShare(s.GetId()) {
 		if snap.GetManagedFrom() == from {
@@ -72,10 +73,10 @@ func (tx *txn) checkSnapshotUnmanageable(snap *tarnv1.Snapshot) *Error {
 		return tx.s.CheckMethod("UnmanageSnapshot", "id", s)
 	}
 	if n := tx.s.countReplicas(snap.GetShareId()); n > 1 {
-		return refuse(FailedPrecondition, "id", "the snapshot's share has replicas, %d in all; its snapshots can be deleted, not unmanaged", n)
+		return refuseFor(cause.HasReplicas, "id", "the snapshot's share has replicas, %d in all; its snapshots can be deleted, not unmanaged", n)
 	}
 	if snap.GetDeleting() && !snap.GetUnmanaging() {
-		return refuse(FailedPrecondition, "status", "the snapshot is being deleted")
+		return refuseFor(cause.Deleted, "status", "the snapshot is being deleted")
 	}
 	return tx.checkSnapshotDeletable(snap, false)
 }

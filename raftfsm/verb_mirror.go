@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -58,7 +59,7 @@ func (tx *txn) startMirror(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	source, cloned := tx.s.Share(cmp.Or(snap.GetShareId(), s.GetOrigin().GetShareId()))
 	switch {
 	case cloned && Mirrored(source) != Mirrored(s):
-		return refuse(FailedPrecondition, "share_type", "a share from a snapshot is writable if and only if the snapshot's share is; use that share's type, or copy the files")
+		return refuseFor(cause.Unsupported, "share_type", "a share from a snapshot is writable if and only if the snapshot's share is; use that share's type, or copy the files")
 	case !Mirrored(s):
 		return nil
 	case !writable(s):
@@ -88,19 +89,19 @@ func (s *state) CheckJoin(share *tarnv1.Share, replaces string) *Error {
 	complete := InSlots(share, SlotComplete)
 	switch slot := SlotOf(share, replaces); {
 	case len(complete) == 0 || len(InSlots(share, SlotLeaving)) > 0:
-		return refuse(FailedPrecondition, "share_id", "replicas of the share are being deleted; wait until they are gone")
+		return refuseFor(cause.Busy, "share_id", "replicas of the share are being deleted; wait until they are gone")
 	case Unsettled(share):
 		return refuseUnsettled("share_id")
 	case replaces == "" && len(Bricks(share)) > 1:
-		return refuse(FailedPrecondition, "share_id", "a writable share has one replica or three, never a fourth; to move one: tarn replica create %s --replaces REPLICA", share.GetId())
+		return refuseFor(cause.Unsupported, "share_id", "a writable share has one replica or three, never a fourth; to move one: tarn replica create %s --replaces REPLICA", share.GetId())
 	case replaces == "":
 		return nil
 	case slot == nil:
-		return refuse(FailedPrecondition, "replaces", "replica %s is no member of the share", replaces)
+		return refuseFor(cause.Conflict, "replaces", "replica %s is no member of the share", replaces)
 	case len(Bricks(share)) == 1:
-		return refuse(FailedPrecondition, "replaces", "the share has a single replica; add replicas, and then delete that one")
+		return refuseFor(cause.Unsupported, "replaces", "the share has a single replica; add replicas, and then delete that one")
 	case slot.GetState() == SlotComplete && len(complete) < MirrorSlots:
-		return refuse(FailedPrecondition, "replaces", "a new replica is still being filled from it; wait until that one is active")
+		return refuseFor(cause.NotInSync, "replaces", "a new replica is still being filled from it; wait until that one is active")
 	}
 	return s.checkReplaceable(share, replaces)
 }
@@ -113,7 +114,7 @@ func (s *state) checkReplaceable(share *tarnv1.Share, id string) *Error {
 	}
 	for _, other := range InSlots(share, SlotComplete) {
 		if r, _ := s.Replica(other); other != id && !s.isWorking(r) {
-			return refuse(FailedPrecondition, "replaces", "replica %s is not active and may have to heal from it; wait for that one, or replace it first", other)
+			return refuseFor(cause.NotInSync, "replaces", "replica %s is not active and may have to heal from it; wait for that one, or replace it first", other)
 		}
 	}
 	return s.CheckSnapshotsStay(share, id)
@@ -144,7 +145,7 @@ func (s *state) CheckSnapshotsStay(share *tarnv1.Share, going ...string) *Error 
 			}
 		}
 		if goes && !stays {
-			return refuse(FailedPrecondition, "id", "no remaining replica has snapshot %s; make a share from it if it is needed, and then run: tarn snapshot delete %s",
+			return refuseFor(cause.WouldLoseData, "id", "no remaining replica has snapshot %s; make a share from it if it is needed, and then run: tarn snapshot delete %s",
 				cmp.Or(snap.GetName(), snap.GetId()), snap.GetId())
 		}
 	}
@@ -207,11 +208,11 @@ func (tx *txn) checkBrick(s *tarnv1.Share, asked *tarnv1.Replica, h *tarnv1.Host
 	case asked.GetKeep() != "":
 		return tx.s.CheckMethod("SetReplicaKeep", "keep", s)
 	case !slices.Contains(p.GetReplicationTypes(), tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE):
-		return refuse(FailedPrecondition, "pool", "pool %s does not offer writable replication; place elsewhere", fullName(h, p.GetName()))
+		return refuseFor(cause.NoPlace, "pool", "pool %s does not offer writable replication; place elsewhere", fullName(h, p.GetName()))
 	}
 	for _, id := range Bricks(s) {
 		if r, _ := tx.s.Replica(id); r.GetHostId() == h.GetId() || tx.s.domainOf(r) != p.GetReplicationDomain() {
-			return refuse(FailedPrecondition, "pool", "the replicas of a writable share need three hosts in one replication domain; place elsewhere")
+			return refuseFor(cause.NoPlace, "pool", "the replicas of a writable share need three hosts in one replication domain; place elsewhere")
 		}
 	}
 	return nil

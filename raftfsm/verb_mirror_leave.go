@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -91,7 +92,7 @@ func (s *state) Survivor(share *tarnv1.Share, r *tarnv1.Replica, force bool) (*t
 		return o.GetId() == r.GetId() || slot == nil || slot.GetPartial() || slot.GetState() == SlotLeaving && !force
 	})
 	if len(others) == 0 {
-		return nil, refuse(FailedPrecondition, "id", "this is the last active replica; wait until the others are active, or delete the share")
+		return nil, refuseFor(cause.ActiveReplica, "id", "this is the last active replica; wait until the others are active, or delete the share")
 	}
 	rank := func(o *tarnv1.Replica) int {
 		return slices.Index([]bool{force && s.isLost(o), force && !s.isWorking(o), o.GetCompanion(), true}, true)
@@ -106,15 +107,15 @@ func (s *state) Survivor(share *tarnv1.Share, r *tarnv1.Replica, force bool) (*t
 		return nil, refuseUnsettled("id")
 	case s.minVersion >= Version9 && len(marking) > 0 && len(InSlots(share, SlotComplete)) > 1:
 		// The brick that stays may have to heal from the other, and a heal needs three running bricks.
-		return nil, refuse(FailedPrecondition, "id", "replica %[1]s has not begun to be filled; try again in a moment, or if it cannot begin, run: tarn replica create %[2]s --replaces %[1]s", marking[0], share.GetId())
+		return nil, refuseFor(cause.Busy, "id", "replica %[1]s has not begun to be filled; try again in a moment, or if it cannot begin, run: tarn replica create %[2]s --replaces %[1]s", marking[0], share.GetId())
 	case !s.isWorking(stays):
-		return nil, refuse(FailedPrecondition, "id", "only replica %s would remain, and it is not active or its host is down; wait for it, or delete that one instead", stays.GetId())
+		return nil, refuseFor(cause.NotInSync, "id", "only replica %s would remain, and it is not active or its host is down; wait for it, or delete that one instead", stays.GetId())
 	}
 	return stays, s.CheckSnapshotsStay(share, othersThan(share, stays)...)
 }
 
 func refuseUnsettled(field string) *Error {
-	return refuse(FailedPrecondition, field, "the state was restored from a backup, and the share's replicas are not settled: `tarn share show` says what to do")
+	return refuseFor(cause.NeedsDecision, field, "the state was restored from a backup, and the share's replicas are not settled: `tarn share show` says what to do")
 }
 
 // endMirror empties the slots of a writable share that is being deleted, so that its bricks stop.

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -138,10 +139,10 @@ func (tx *txn) checkSubnetsUnused(old, next *tarnv1.ShareNetwork) *Error {
 			continue
 		}
 		if r, used := first(tx.s.ReplicasInSubnet(sub.GetId())); used {
-			return refuse(FailedPrecondition, "id", "replica %s of share %s is in subnet %s; delete it first", r.GetId(), r.GetShareId(), sub.GetCidr())
+			return refuseFor(cause.InUse, "id", "replica %s of share %s is in subnet %s; delete it first", r.GetId(), r.GetShareId(), sub.GetCidr())
 		}
 		if s, used := first(tx.s.sharesAddressedIn(sub.GetId())); used {
-			return refuse(FailedPrecondition, "id", "share %s has its address in subnet %s: `tarn share set %[1]s --address ADDRESS` gives it another", s.GetId(), sub.GetCidr())
+			return refuseFor(cause.InUse, "id", "share %s has its address in subnet %s: `tarn share set %[1]s --address ADDRESS` gives it another", s.GetId(), sub.GetCidr())
 		}
 	}
 	return nil

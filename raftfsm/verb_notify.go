@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -71,7 +72,7 @@ func (tx *txn) deleteReceiver(c *raftv1.DeleteReceiver) *Error {
 func (tx *txn) putOutbox(c *raftv1.Outbox) *Error {
 	switch old := tx.s.Outbox(); {
 	case old == nil || old.GetRevision() != c.GetRevision():
-		return refuse(FailedPrecondition, "revision", "the outbox has changed")
+		return refuseFor(cause.Changed, "revision", "the outbox has changed")
 	case proto.Size(c) > maxOutboxBytes:
 		return refuse(ResourceExhausted, "messages", "the outbox would have more than %d bytes", maxOutboxBytes)
 	}

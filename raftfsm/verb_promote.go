@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -34,7 +35,7 @@ func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.R
 		return tx.promoteAgain(s, r, c, actor)
 	}
 	if c.GetLastResort() && tx.s.minVersion >= Version7 {
-		return nil, refuse(FailedPrecondition, "op_id", "promotion %s is not running", c.GetOpId())
+		return nil, refuseFor(cause.Ended, "op_id", "promotion %s is not running", c.GetOpId())
 	}
 	if done, err := checkPrepared(s, r, c); done || err != nil {
 		if done && c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
@@ -124,10 +125,10 @@ func (tx *txn) promoteAgain(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Promot
 		if f.GetOwnerReplicaId() == r.GetId() && f.GetProof() != tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED {
 			return r, nil
 		}
-		return nil, refuse(FailedPrecondition, "op_id", "promotion %s has ended without this replica; begin a new one", c.GetOpId())
+		return nil, refuseFor(cause.Ended, "op_id", "promotion %s has ended without this replica; begin a new one", c.GetOpId())
 	}
 	if f.GetTargetReplicaId() != r.GetId() {
-		return nil, refuse(FailedPrecondition, "op_id", "promotion %s is of replica %s", c.GetOpId(), f.GetTargetReplicaId())
+		return nil, refuseFor(cause.Conflict, "op_id", "promotion %s is of replica %s", c.GetOpId(), f.GetTargetReplicaId())
 	}
 	planned := tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
 	if f.GetMode() == planned && tx.s.minVersion >= Version7 && c.GetLastResort() {
@@ -139,12 +140,12 @@ func (tx *txn) promoteAgain(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Promot
 	}
 	if c.GetMode() == planned {
 		if f.GetMode() != planned {
-			return nil, refuse(FailedPrecondition, "mode", "promotion %s is forced already; cancel it first", c.GetOpId())
+			return nil, refuseFor(cause.Conflict, "mode", "promotion %s is forced already; cancel it first", c.GetOpId())
 		}
 		return r, nil
 	}
 	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK && f.GetMode() == planned {
-		return nil, refuse(FailedPrecondition, "mode", "the former active replica has stopped without loss; let the planned promotion finish")
+		return nil, refuseFor(cause.Conflict, "mode", "the former active replica has stopped without loss; let the planned promotion finish")
 	}
 	if c.GetAutomatic() || c.GetLastResort() {
 		return r, nil
@@ -169,34 +170,34 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 	f := s.GetFencing()
 	switch {
 	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED:
-		return refuse(FailedPrecondition, "id", "the share is not replicated")
+		return refuseFor(cause.Unsupported, "id", "the share is not replicated")
 	case IsOffsite(r):
-		return refuse(FailedPrecondition, "id", "an off-site replica is never promoted; `tarn offsite recover` brings a lost share back from it")
+		return refuseFor(cause.Unsupported, "id", "an off-site replica is never promoted; `tarn offsite recover` brings a lost share back from it")
 	case isFencing(s):
-		return refuse(FailedPrecondition, "id", "promotion %s of replica %s is running; wait or cancel it first",
+		return refuseFor(cause.PromotionRunning, "id", "promotion %s of replica %s is running; wait or cancel it first",
 			f.GetOpId(), f.GetTargetReplicaId())
 	case f.GetOwnerReplicaId() == r.GetId() || r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
-		return refuse(FailedPrecondition, "id", "replica %s is active already", r.GetId())
+		return refuseFor(cause.ActiveReplica, "id", "replica %s is active already", r.GetId())
 	case writable(s):
-		return refuse(FailedPrecondition, "id", "every available replica of a writable share is active by itself")
+		return refuseFor(cause.Unsupported, "id", "every available replica of a writable share is active by itself")
 	case c.GetExpectedEpoch() != f.GetEpoch():
 		return refuse(Aborted, "expected_epoch", "the share is at epoch %d, not %d; read it again and retry",
 			f.GetEpoch(), c.GetExpectedEpoch())
 	// A forced promotion that was prepared arrives here in planned mode.
 	case isReverting(s) && preparedPromotion(s) == nil && c.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
-		return refuse(FailedPrecondition, "id", "the share is being reverted to a snapshot; promote the replica when it is available")
+		return refuseFor(cause.Busy, "id", "the share is being reverted to a snapshot; promote the replica when it is available")
 	case Unsettled(s) && (c.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED || c.GetAutomatic()):
-		return refuse(FailedPrecondition, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
+		return refuseFor(cause.NeedsDecision, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
 	case c.GetAutomatic() && s.GetExtraSpecs()[extraspec.AutoFailoverKey] == "":
-		return refuse(FailedPrecondition, "automatic", "the share's type has no %s", extraspec.AutoFailoverKey)
+		return refuseFor(cause.Unsupported, "automatic", "the share's type has no %s", extraspec.AutoFailoverKey)
 	}
 	// A forced promotion may target a host that is just coming back up.
 	planned := c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
 	if h, ok := tx.s.Host(r.GetHostId()); planned && tx.s.minVersion > baseVersion && ok && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
-		return refuse(FailedPrecondition, "id", "the host of replica %s is down, so that it cannot take over; nothing was stopped: promote another replica", r.GetId())
+		return refuseFor(cause.HostDown, "id", "the host of replica %s is down, so that it cannot take over; nothing was stopped: promote another replica", r.GetId())
 	}
 	if why := tx.s.ReplicaUnreachable(s, r); why != "" && planned && preparedPromotion(s) == nil {
-		return refuse(FailedPrecondition, "id", "clients would not reach replica %s: %s; nothing was stopped: correct that, or promote another replica", r.GetId(), why)
+		return refuseFor(cause.NoPlace, "id", "clients would not reach replica %s: %s; nothing was stopped: correct that, or promote another replica", r.GetId(), why)
 	}
 	return checkTarget(r, c.GetAllowOutOfSync())
 }
@@ -204,10 +205,10 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 func checkTarget(r *tarnv1.Replica, allow bool) *Error {
 	st := ShownStatus(r)
 	if st != tarnv1.Status_STATUS_AVAILABLE && (!allow || st != tarnv1.Status_STATUS_ERROR) {
-		return refuse(FailedPrecondition, "status", "replica %s is %s; promote it when it is available", r.GetId(), statusWord(st))
+		return refuseFor(cause.OfStatus(st), "status", "replica %s is %s; promote it when it is available", r.GetId(), statusWord(st))
 	}
 	if ShownState(r) != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !allow {
-		return refuse(FailedPrecondition, "replica_state",
+		return refuseFor(cause.NotInSync, "replica_state",
 			"replica %s is %s; wait until it is in_sync, or let an operator promote it", r.GetId(), stateWord(ShownState(r)))
 	}
 	return nil
@@ -231,23 +232,23 @@ func (tx *txn) cancelPromotion(c *raftv1.CancelPromotion) (*tarnv1.Share, *Error
 	}
 	none := tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
 	if c.GetOpId() == "" || f.GetOpId() != c.GetOpId() {
-		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not running on the share", c.GetOpId())
+		return nil, refuseFor(cause.Ended, "op_id", "promotion %q is not running on the share", c.GetOpId())
 	}
 	if !isFencing(s) {
 		if f.GetProof() == none {
 			return s, nil
 		}
-		return nil, refuse(FailedPrecondition, "op_id", "promotion %s is complete; promote the former active replica to go back", c.GetOpId())
+		return nil, refuseFor(cause.Ended, "op_id", "promotion %s is complete; promote the former active replica to go back", c.GetOpId())
 	}
 	planned := f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
 	if c.GetUnlessForced() && !planned && !f.GetAutomatic() {
-		return nil, refuse(FailedPrecondition, "unless_forced", "somebody has forced promotion %s", f.GetOpId())
+		return nil, refuseFor(cause.Conflict, "unless_forced", "somebody has forced promotion %s", f.GetOpId())
 	}
 	if err := tx.checkUnforced(c, f.GetConsent()); err != nil && planned {
 		return nil, err
 	}
 	if f.GetProof() != none && !planned && !tx.ownerLostNothing(f) {
-		return nil, refuse(FailedPrecondition, "op_id", "the former active replica has stopped for good in epoch %d; the promotion can only go on", f.GetEpoch())
+		return nil, refuseFor(cause.Conflict, "op_id", "the former active replica has stopped for good in epoch %d; the promotion can only go on", f.GetEpoch())
 	}
 	return tx.returnToOwner(s), nil
 }
@@ -299,7 +300,7 @@ func (tx *txn) promotionOf(shareID, op string, epoch uint64) (*tarnv1.Share, *Er
 	f := s.GetFencing()
 	switch {
 	case !isFencing(s) || op == "" || f.GetOpId() != op:
-		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not running on the share", op)
+		return nil, refuseFor(cause.Ended, "op_id", "promotion %q is not running on the share", op)
 	case f.GetEpoch() != epoch:
 		return nil, refuse(Aborted, "epoch", "the share is at epoch %d, not %d", f.GetEpoch(), epoch)
 	}
@@ -319,7 +320,7 @@ func (tx *txn) commitDemotion(c *raftv1.CommitDemotion) (*tarnv1.Share, *Error) 
 	}
 	if f.GetFinalGuid() != 0 {
 		if f.GetFinalGuid() != c.GetFinalGuid() {
-			return nil, refuse(FailedPrecondition, "final_guid", "the demotion ended with another snapshot")
+			return nil, refuseFor(cause.Conflict, "final_guid", "the demotion ended with another snapshot")
 		}
 		return s, nil
 	}
@@ -344,11 +345,11 @@ func (tx *txn) commitSeal(c *raftv1.CommitSeal) (*tarnv1.Share, *Error) {
 	f := s.GetFencing()
 	switch {
 	case f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
-		return nil, refuse(FailedPrecondition, "op_id", "only a forced failover seals its target")
+		return nil, refuseFor(cause.Conflict, "op_id", "only a forced failover seals its target")
 	case c.GetHeadGuid() == 0:
 		return nil, refuse(InvalidArgument, "head_guid", "must be set: a replica without any snapshot cannot take over")
 	case f.GetSealed() && f.GetSealedGuid() != c.GetHeadGuid():
-		return nil, refuse(FailedPrecondition, "head_guid", "the target is sealed with another snapshot")
+		return nil, refuseFor(cause.Conflict, "head_guid", "the target is sealed with another snapshot")
 	}
 	next := changeShare(s)
 	next.Fencing.Sealed, next.Fencing.SealedGuid = true, c.GetHeadGuid()

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -36,7 +37,7 @@ func (tx *txn) purgeDivergentCopy(c *raftv1.PurgeDivergentCopy) (*tarnv1.PurgeOr
 		return nil, refuse(NotFound, "guid", "replica %s has no divergent copy of GUID %d; list them again", r.GetId(), asked.GetGuid())
 	}
 	if len(host.GetPurges()) >= maxPurges {
-		return nil, refuse(FailedPrecondition, "guid", "%d purges wait on host %s already; let it do them first", maxPurges, host.GetName())
+		return nil, refuseFor(cause.Busy, "guid", "%d purges wait on host %s already; let it do them first", maxPurges, host.GetName())
 	}
 	order := &tarnv1.PurgeOrder{
 		HostId: host.GetId(), Guid: asked.GetGuid(), Dataset: asked.GetDataset(), ShareId: asked.GetShareId(),

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -44,7 +45,7 @@ func (tx *txn) beginRecovery(c *raftv1.BeginRecovery) (*tarnv1.Replica, *Error) 
 	from, _ := tx.s.Replica(c.GetFromReplicaId())
 	s, _ := tx.s.Share(from.GetShareId())
 	if !IsOffsite(from) && !Lends(from) || !HasData(from) || IsMember(s) {
-		return nil, refuse(FailedPrecondition, "id", "is no complete off-site replica of a share or of a whole group")
+		return nil, refuseFor(cause.Conflict, "id", "is no complete off-site replica of a share or of a whole group")
 	}
 	if IsBackup(s) && !Lends(from) {
 		return nil, tx.s.CheckMethod("RecoverReplica", "id", s)
@@ -154,7 +155,7 @@ func (tx *txn) endRecovery(c *raftv1.EndRecovery) *Error {
 	for _, m := range append(tx.s.MembersOf(s), s) {
 		head := c.GetHeads()[m.GetId()]
 		if head == 0 {
-			return refuse(FailedPrecondition, "heads", "share %q is not filled yet", m.GetName())
+			return refuseFor(cause.NotInSync, "heads", "share %q is not filled yet", m.GetName())
 		}
 		tx.finishRecovery(m, head)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -40,7 +41,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	case Mirrored(s):
 		return tx.joinMirror(s, c)
 	case c.GetReplaces() != "":
-		return nil, refuse(FailedPrecondition, "replaces", "is for writable shares; add a replica, and then delete the old one")
+		return nil, refuseFor(cause.Unsupported, "replaces", "is for writable shares; add a replica, and then delete the old one")
 	}
 	if err := tx.checkReplicable(s); err != nil {
 		return nil, err
@@ -100,16 +101,16 @@ func (tx *txn) owner(s *tarnv1.Share) (*tarnv1.Replica, bool) {
 
 func (tx *txn) checkReplicable(s *tarnv1.Share) *Error {
 	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
-		return refuse(FailedPrecondition, "share_id", "%s", tx.wording(
+		return refuseFor(cause.Unsupported, "share_id", "%s", tx.wording(
 			"the share has no replication_type; an operator can give it one: tarn share set "+s.GetId()+" --replication-type readable",
 			"the type of the share has no replication_type; its share cannot be replicated"))
 	}
 	if Cloned(s) && s.GetExtraSpecs()[extraspec.BackupKey] != "" { // its streams would be plain, also if the backup is encrypted
-		return refuse(FailedPrecondition, "share_id", "the share is a clone of a backup, and gets no copy; `tarn recover` makes datasets that can")
+		return refuseFor(cause.Unsupported, "share_id", "the share is a clone of a backup, and gets no copy; `tarn recover` makes datasets that can")
 	}
 	owner, ok := tx.owner(s)
 	if !ok || ShownStatus(owner) != tarnv1.Status_STATUS_AVAILABLE {
-		return refuse(FailedPrecondition, "share_id", "the share's active replica is %s; add replicas when it is available",
+		return refuseFor(cause.OfStatus(ShownStatus(owner)), "share_id", "the share's active replica is %s; add replicas when it is available",
 			statusWord(ShownStatus(owner)))
 	}
 	return nil
@@ -120,17 +121,17 @@ func (tx *txn) checkReplicable(s *tarnv1.Share) *Error {
 func (tx *txn) checkReplicaPool(s *tarnv1.Share, h *tarnv1.Host, p *tarnv1.Pool) *Error {
 	for r := range tx.s.replicasOf(s.GetId()) {
 		if r.GetHostId() == h.GetId() && r.GetPool() == p.GetName() {
-			return refuse(FailedPrecondition, "pool", "replica %s of the share is on %s already; place elsewhere", r.GetId(), r.GetHost())
+			return refuseFor(cause.NoPlace, "pool", "replica %s of the share is on %s already; place elsewhere", r.GetId(), r.GetHost())
 		}
 	}
 	owner, _ := tx.owner(s)
 	want := tx.s.domainOf(owner)
 	if want == "" || want != p.GetReplicationDomain() {
-		return refuse(FailedPrecondition, "replication_domain", "pool %s is in replication domain %q, the active replica in %q; place in the same one",
+		return refuseFor(cause.NoPlace, "replication_domain", "pool %s is in replication domain %q, the active replica in %q; place in the same one",
 			fullName(h, p.GetName()), p.GetReplicationDomain(), want)
 	}
 	if types := p.GetReplicationTypes(); len(types) > 0 && !slices.Contains(types, s.GetReplicationType()) {
-		return refuse(FailedPrecondition, "replication_type", "pool %s does not offer the share's replication_type; place elsewhere",
+		return refuseFor(cause.NoPlace, "replication_type", "pool %s does not offer the share's replication_type; place elsewhere",
 			fullName(h, p.GetName()))
 	}
 	return nil
@@ -216,13 +217,13 @@ func (tx *txn) checkReplicaDeletable(s *tarnv1.Share, r *tarnv1.Replica, force b
 	f := s.GetFencing()
 	switch {
 	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED:
-		return refuse(FailedPrecondition, "id", "the share is not replicated; delete the share instead")
+		return refuseFor(cause.Unsupported, "id", "the share is not replicated; delete the share instead")
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && f.GetTargetReplicaId() == r.GetId():
-		return refuse(FailedPrecondition, "id", "the replica is being promoted; wait or cancel the promotion first")
+		return refuseFor(cause.PromotionRunning, "id", "the replica is being promoted; wait or cancel the promotion first")
 	case f.GetOwnerReplicaId() == r.GetId() && tx.nextWritableOwner(s, r) == nil:
-		return refuse(FailedPrecondition, "id", "this is the last active replica; promote another one first, or delete the share")
+		return refuseFor(cause.ActiveReplica, "id", "this is the last active replica; promote another one first, or delete the share")
 	case !force && (Managing(r.GetStatus()) || Unmanaging(r.GetStatus())):
-		return refuse(FailedPrecondition, "status", "replica is %s; unmanage it instead: deleting it would destroy the dataset",
+		return refuseFor(cause.OfStatus(r.GetStatus()), "status", "replica is %s; unmanage it instead: deleting it would destroy the dataset",
 			statusWord(r.GetStatus()))
 	}
 	return nil
@@ -295,8 +296,11 @@ func (tx *txn) removeReplica(r *tarnv1.Replica) {
 		}
 		return
 	}
-	// Secondaries are left only if the owner's status was reset by hand. Their data stay, as orphans.
+	// Secondaries are left if their hosts are down. If the owner's status was reset by hand, their data stay as orphans.
 	for _, other := range tx.s.ReplicasOfShare(s.GetId()) {
+		if tx.s.minVersion >= Version12 && other.GetStatus() == tarnv1.Status_STATUS_DELETING && other.GetRemovalCheck() == nil {
+			tx.orderRemoval(other)
+		}
 		tx.removeReplica(other)
 	}
 	for _, rule := range slices.Collect(tx.s.AccessRulesOfShare(s.GetId())) {
@@ -320,7 +324,7 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 		return r, nil
 	}
 	if isLeaving(r.GetStatus()) {
-		return nil, refuse(FailedPrecondition, "id", "the replica is %s", statusWord(r.GetStatus()))
+		return nil, refuseFor(cause.OfStatus(r.GetStatus()), "id", "the replica is %s", statusWord(r.GetStatus()))
 	}
 	next := tx.changeReplica(r)
 	next.ResyncGeneration, next.ManualReset = next.GetResyncGeneration()+1, nil

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -91,7 +92,7 @@ func (tx *txn) resetShareStatus(c *raftv1.ResetShareStatus) (*tarnv1.Share, *Err
 		next := changeShare(s)
 		if isReverting(s) {
 			if isFencing(s) || Unsettled(s) {
-				return nil, refuse(FailedPrecondition, "id", "the share's active replica is not settled: `tarn share show` says what to do")
+				return nil, refuseFor(cause.NeedsDecision, "id", "the share's active replica is not settled: `tarn share show` says what to do")
 			}
 			tx.nextEpoch(next.GetFencing(), 0) // the owner continues with its current data
 		}
@@ -107,7 +108,7 @@ func (tx *txn) resetShareStatus(c *raftv1.ResetShareStatus) (*tarnv1.Share, *Err
 // checkResetStatus allows the statuses that Manila allows.
 func (tx *txn) checkResetStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.Status) *Error {
 	if r == nil {
-		return refuse(FailedPrecondition, "id", "share has no replica whose status could be reset")
+		return refuseFor(cause.Conflict, "id", "share has no replica whose status could be reset")
 	}
 	if !tx.resettable(to) {
 		return refuse(InvalidArgument, "status",
@@ -115,19 +116,19 @@ func (tx *txn) checkResetStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.St
 			statusWord(to))
 	}
 	if s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && s.GetFencing().GetTargetReplicaId() == r.GetId() {
-		return refuse(FailedPrecondition, "status", "replica %s is being promoted; cancel the promotion first", r.GetId())
+		return refuseFor(cause.PromotionRunning, "status", "replica %s is being promoted; cancel the promotion first", r.GetId())
 	}
 	if Mirrored(s) && hostDestroys(r.GetStatus()) && !hostDestroys(to) {
-		return refuse(FailedPrecondition, "status", "replica %s has left its writable share, and cannot come back; only error_deleting is allowed", r.GetId())
+		return refuseFor(cause.Deleted, "status", "replica %s has left its writable share, and cannot come back; only error_deleting is allowed", r.GetId())
 	}
 	if r.GetStatus() == tarnv1.Status_STATUS_DELETING && to != r.GetStatus() && to != tarnv1.Status_STATUS_ERROR && to != tarnv1.Status_STATUS_ERROR_DELETING {
-		return refuse(FailedPrecondition, "status", "replica %s is being deleted, its data may be gone; only error and error_deleting are allowed", r.GetId())
+		return refuseFor(cause.Deleted, "status", "replica %s is being deleted, its data may be gone; only error and error_deleting are allowed", r.GetId())
 	}
 	if Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) {
-		return refuse(FailedPrecondition, "status", "replica %s is %s; wait for it, or unmanage it", r.GetId(), statusWord(r.GetStatus()))
+		return refuseFor(cause.OfStatus(r.GetStatus()), "status", "replica %s is %s; wait for it, or unmanage it", r.GetId(), statusWord(r.GetStatus()))
 	}
 	if tx.s.minVersion >= Version8 && hostDestroys(to) && !hostDestroys(r.GetStatus()) && !atRest(r.GetStatus()) {
-		return refuse(FailedPrecondition, "status", "replica %s is %s, and its host would destroy it; reset it to available or error first", r.GetId(), statusWord(r.GetStatus()))
+		return refuseFor(cause.WouldLoseData, "status", "replica %s is %s, and its host would destroy it; reset it to available or error first", r.GetId(), statusWord(r.GetStatus()))
 	}
 	return nil
 }
@@ -165,7 +166,7 @@ func (tx *txn) resetReplicaState(c *raftv1.ResetReplicaState) (*tarnv1.Replica, 
 	}
 	switch c.GetReplicaState() {
 	case tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
-		return nil, refuse(FailedPrecondition, "replica_state", "cannot be reset to active; promote the replica instead")
+		return nil, refuseFor(cause.Unsupported, "replica_state", "cannot be reset to active; promote the replica instead")
 	case tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC, tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, tarnv1.ReplicaState_REPLICA_STATE_ERROR:
 	default:
 		return nil, refuse(InvalidArgument, "replica_state", "must be one of in_sync, out_of_sync, error")
@@ -177,7 +178,7 @@ func (tx *txn) resetReplicaState(c *raftv1.ResetReplicaState) (*tarnv1.Replica, 
 	next := proto.CloneOf(r)
 	tx.resetState(next, c)
 	if c.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !tx.mayBeInSync(next) {
-		return nil, refuse(FailedPrecondition, "replica_state",
+		return nil, refuseFor(cause.NotInSync, "replica_state",
 			"cannot be in_sync before the replica is available and holds every available snapshot; resync it instead")
 	}
 	return tx.saveReplica(r, next), nil
@@ -185,15 +186,15 @@ func (tx *txn) resetReplicaState(c *raftv1.ResetReplicaState) (*tarnv1.Replica, 
 
 func checkSecondary(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
-		return refuse(FailedPrecondition, "id", "the share is not replicated; it has no replica_state")
+		return refuseFor(cause.Unsupported, "id", "the share is not replicated; it has no replica_state")
 	}
 	switch {
 	case r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && s.GetFencing().GetOwnerReplicaId() != r.GetId():
 		return nil
 	case Mirrored(s):
-		return refuse(FailedPrecondition, "replica_state", "the state of this replica of a writable share cannot be reset; it follows the reports of the hosts")
+		return refuseFor(cause.Unsupported, "replica_state", "the state of this replica of a writable share cannot be reset; it follows the reports of the hosts")
 	}
-	return refuse(FailedPrecondition, "replica_state", "the state of the active replica cannot be reset; promote another replica first")
+	return refuseFor(cause.ActiveReplica, "replica_state", "the state of the active replica cannot be reset; promote another replica first")
 }
 
 // resetSnapshotStatus is an operator's correction of a snapshot's status. A reset to available, or any
@@ -208,15 +209,15 @@ func (tx *txn) resetSnapshotStatus(c *raftv1.ResetSnapshotStatus) (*tarnv1.Snaps
 	i, found := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetOwnerReplicaId())
 	switch {
 	case Mirrored(s) && to == tarnv1.Status_STATUS_AVAILABLE && tx.s.mirroredStatus(snap) != to:
-		return nil, refuse(FailedPrecondition, "status", "no replica has the snapshot; delete it and take another")
+		return nil, refuseFor(cause.NoSuchState, "status", "no replica has the snapshot; delete it and take another")
 	case !tx.resettable(to):
 		return nil, refuse(InvalidArgument, "status", "cannot be reset to %s", statusWord(to))
 	case snap.GetDeleting():
-		return nil, refuse(FailedPrecondition, "id", "the snapshot is being deleted; force the deletion instead")
+		return nil, refuseFor(cause.Deleted, "id", "the snapshot is being deleted; force the deletion instead")
 	case !found && !Mirrored(s):
-		return nil, refuse(FailedPrecondition, "id", "the snapshot has no instance on the active replica")
+		return nil, refuseFor(cause.NoSuchState, "id", "the snapshot has no instance on the active replica")
 	case to == tarnv1.Status_STATUS_AVAILABLE && snap.GetGuid() == 0:
-		return nil, refuse(FailedPrecondition, "status", "the snapshot was never taken; delete it and take another")
+		return nil, refuseFor(cause.NoSuchState, "status", "the snapshot was never taken; delete it and take another")
 	}
 	changed := proto.CloneOf(snap)
 	changed.UpdatedAt, changed.ManualStatus = tx.now, to

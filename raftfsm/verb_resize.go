@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -40,9 +41,9 @@ func (tx *txn) checkResize(s *tarnv1.Share, c *raftv1.ResizeShare) *Error {
 	retry := c.GetShrink() && st == tarnv1.Status_STATUS_SHRINKING_POSSIBLE_DATA_LOSS_ERROR
 	switch {
 	case st != tarnv1.Status_STATUS_AVAILABLE && !retry:
-		return refuse(FailedPrecondition, "status", "share is %s; resize it when it is available", statusWord(st))
+		return refuseFor(cause.OfStatus(st), "status", "share is %s; resize it when it is available", statusWord(st))
 	case s.GetPendingSizeGib() != 0:
-		return refuse(FailedPrecondition, "status", "a resize to %d GiB is running; wait for it", s.GetPendingSizeGib())
+		return refuseFor(cause.Busy, "status", "a resize to %d GiB is running; wait for it", s.GetPendingSizeGib())
 	case !c.GetShrink() && c.GetNewSizeGib() <= s.GetSizeGib():
 		return refuse(InvalidArgument, "new_size_gib", "is %d, must be larger than the present %d", c.GetNewSizeGib(), s.GetSizeGib())
 	case c.GetShrink() && (c.GetNewSizeGib() < 1 || c.GetNewSizeGib() >= s.GetSizeGib()):

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -78,17 +79,17 @@ func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 	case Mirrored(s):
 		return tx.s.CheckMethod("RevertShare", "id", s)
 	case !s.GetRevertToSnapshotSupport():
-		return refuse(FailedPrecondition, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", extraspec.RevertKey, cmp.Or(s.GetGroupId(), s.GetId()), extraspec.RevertKey)
+		return refuseFor(cause.Unsupported, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", extraspec.RevertKey, cmp.Or(s.GetGroupId(), s.GetId()), extraspec.RevertKey)
 	case s.GetIsSoftDeleted():
 		return checkNotDeleted("id", s)
 	case isFencing(s) || preparedPromotion(s) != nil:
-		return refuse(FailedPrecondition, "id", "a promotion of the share is running; wait or cancel it first")
+		return refuseFor(cause.PromotionRunning, "id", "a promotion of the share is running; wait or cancel it first")
 	case Unsettled(s):
-		return refuse(FailedPrecondition, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
+		return refuseFor(cause.NeedsDecision, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
 	case st != tarnv1.Status_STATUS_AVAILABLE:
-		return refuse(FailedPrecondition, "status", "share is %s; revert it when it is available", statusWord(st))
+		return refuseFor(cause.OfStatus(st), "status", "share is %s; revert it when it is available", statusWord(st))
 	case h.GetCapabilities()[extraspec.RevertKey] != "true":
-		return refuse(FailedPrecondition, "id", "the agent of the share's active replica cannot revert shares; upgrade tarn on its host")
+		return refuseFor(cause.NeedsUpgrade, "id", "the agent of the share's active replica cannot revert shares; upgrade tarn on its host")
 	}
 	return nil
 }
@@ -101,19 +102,19 @@ func (tx *txn) checkRevertTo(s *tarnv1.Share, snap *tarnv1.Snapshot) *Error {
 			return err
 		}
 		if !other.GetDeleting() && isNewer(other, snap) {
-			return refuse(FailedPrecondition, "snapshot_id", "snapshot %s is later, and a share goes back to its latest one only; delete the later ones first, or make a share from this one", other.GetId())
+			return refuseFor(cause.HasSnapshots, "snapshot_id", "snapshot %s is later, and a share goes back to its latest one only; delete the later ones first, or make a share from this one", other.GetId())
 		}
 	}
 	on, _ := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetOwnerReplicaId())
 	switch {
 	case snap.GetDeleting():
-		return refuse(FailedPrecondition, "snapshot_id", "the snapshot is being deleted")
+		return refuseFor(cause.Deleted, "snapshot_id", "the snapshot is being deleted")
 	case snap.GetGuid() == 0 || on.GetStatus() != tarnv1.Status_STATUS_AVAILABLE:
-		return refuse(FailedPrecondition, "snapshot_id", "the snapshot is %s on the active replica; wait until it is available there", statusWord(on.GetStatus()))
+		return refuseFor(cause.OfStatus(on.GetStatus()), "snapshot_id", "the snapshot is %s on the active replica; wait until it is available there", statusWord(on.GetStatus()))
 	case snap.GetManualStatus() != 0:
-		return refuse(FailedPrecondition, "snapshot_id", "the snapshot was set to %s; reset it to available first", statusWord(snap.GetManualStatus()))
+		return refuseFor(cause.Failed, "snapshot_id", "the snapshot was set to %s; reset it to available first", statusWord(snap.GetManualStatus()))
 	case snap.GetSizeGib() > s.GetSizeGib():
-		return refuse(FailedPrecondition, "snapshot_id", "the snapshot is of %d GiB, the share has %d; extend it first: tarn share extend %s %d", snap.GetSizeGib(), s.GetSizeGib(), s.GetId(), snap.GetSizeGib())
+		return refuseFor(cause.Conflict, "snapshot_id", "the snapshot is of %d GiB, the share has %d; extend it first: tarn share extend %s %d", snap.GetSizeGib(), s.GetSizeGib(), s.GetId(), snap.GetSizeGib())
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -104,21 +105,21 @@ func (tx *txn) inheritType(s *tarnv1.Share) *Error {
 func (tx *txn) placement(r *tarnv1.Replica) (*tarnv1.Host, *tarnv1.Pool, *Error) {
 	h, ok := tx.s.Host(r.GetHostId())
 	if !ok {
-		return nil, nil, refuse(FailedPrecondition, "host_id", "host %q is not registered; place again", r.GetHostId())
+		return nil, nil, refuseFor(cause.NoPlace, "host_id", "host %q is not registered; place again", r.GetHostId())
 	}
 	if h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED {
-		return nil, nil, refuse(FailedPrecondition, "host_id", "host %s takes no new replicas, it is %s; place elsewhere",
+		return nil, nil, refuseFor(cause.NoPlace, "host_id", "host %s takes no new replicas, it is %s; place elsewhere",
 			h.GetName(), adminStateWord(h.GetAdminState()))
 	}
 	if h.GetState() != tarnv1.HostState_HOST_STATE_UP {
-		return nil, nil, refuse(FailedPrecondition, "host_id", "host %s is down; place elsewhere", h.GetName())
+		return nil, nil, refuseFor(cause.HostDown, "host_id", "host %s is down; place elsewhere", h.GetName())
 	}
 	if s, _ := tx.s.Share(r.GetShareId()); h.GetOffsite() && (s == nil || Mirrored(s)) {
-		return nil, nil, refuse(FailedPrecondition, "host_id", "host %s is off-site, and serves no share; place elsewhere", h.GetName())
+		return nil, nil, refuseFor(cause.NoPlace, "host_id", "host %s is off-site, and serves no share; place elsewhere", h.GetName())
 	}
 	p, ok := poolOf(h, r.GetPool())
 	if !ok {
-		return nil, nil, refuse(FailedPrecondition, "pool", "host %s has no pool %q; place again", h.GetName(), r.GetPool())
+		return nil, nil, refuseFor(cause.NoPlace, "pool", "host %s has no pool %q; place again", h.GetName(), r.GetPool())
 	}
 	return h, p, nil
 }
@@ -138,16 +139,16 @@ func (tx *txn) checkCloneSource(s *tarnv1.Share, h *tarnv1.Host, p *tarnv1.Pool)
 	case IsBackup(source):
 		return tx.s.CheckMethod("CreateShare", "snapshot_id", source)
 	case !source.GetCreateShareFromSnapshotSupport():
-		return refuse(FailedPrecondition, "snapshot_id", "%sshare %s has no create_share_from_snapshot_support", tx.wording("", "the type of "), source.GetId())
+		return refuseFor(cause.Unsupported, "snapshot_id", "%sshare %s has no create_share_from_snapshot_support", tx.wording("", "the type of "), source.GetId())
 	case isReverting(source):
-		return refuse(FailedPrecondition, "snapshot_id", "share %s is being reverted; wait until it is available", source.GetId())
+		return refuseFor(cause.Busy, "snapshot_id", "share %s is being reverted; wait until it is available", source.GetId())
 	case tx.s.SnapshotStatus(snap) != tarnv1.Status_STATUS_AVAILABLE || snap.GetGuid() == 0:
-		return refuse(FailedPrecondition, "snapshot_id", "snapshot %s is %s; wait until it is available",
+		return refuseFor(cause.OfStatus(tx.s.SnapshotStatus(snap)), "snapshot_id", "snapshot %s is %s; wait until it is available",
 			snap.GetId(), statusWord(tx.s.SnapshotStatus(snap)))
 	case s.GetSizeGib() < snap.GetSizeGib():
 		return refuse(InvalidArgument, "size_gib", "is %d, must be at least the snapshot's %d", s.GetSizeGib(), snap.GetSizeGib())
 	case !tx.reachable(snap, h, p):
-		return refuse(FailedPrecondition, "pool", "no copy of snapshot %s is on pool %s of host %s nor in its replication domain; place again",
+		return refuseFor(cause.NoPlace, "pool", "no copy of snapshot %s is on pool %s of host %s nor in its replication domain; place again",
 			snap.GetId(), p.GetName(), h.GetName())
 	}
 	return nil
@@ -188,7 +189,10 @@ func (tx *txn) storeNewShare(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host)
 		Lineage: []*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: r.GetId(), At: tx.now}},
 	}
 	first := tx.newReplica(r, s, h)
-	s.HomeZone = homeZone(s, first)
+	if tx.s.minVersion >= Version12 {
+		s.FirstZone = first.GetAvailabilityZone()
+	}
+	s.HomeZone = tx.homeZone(s, first)
 	tx.putShare(s)
 	if s.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		first.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
@@ -312,21 +316,21 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.deletesSecondaries(s) && !(force && Mirrored(s)) {
 		if len(Bricks(s)) > 1 {
-			return refuse(FailedPrecondition, "id", "share has %d replicas; delete one first, and a second one goes with it", n)
+			return refuseFor(cause.HasReplicas, "id", "share has %d replicas; delete one first, and a second one goes with it", n)
 		}
-		return refuse(FailedPrecondition, "id", "share has %d replicas; delete all but the active one first", n)
+		return refuseFor(cause.HasReplicas, "id", "share has %d replicas; delete all but the active one first", n)
 	}
 	if snap, has := first(tx.s.SnapshotsOfShare(s.GetId())); has {
-		return refuse(FailedPrecondition, "id", "share has snapshots, %s for one; delete them first", snap.GetId())
+		return refuseFor(cause.HasSnapshots, "id", "share has snapshots, %s for one; delete them first", snap.GetId())
 	}
 	if s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
-		return refuse(FailedPrecondition, "id", "a promotion of the share is running; wait or cancel it first")
+		return refuseFor(cause.PromotionRunning, "id", "a promotion of the share is running; wait or cancel it first")
 	}
 	if st := tx.s.ShareStatus(s); !force && (Managing(st) || Unmanaging(st)) {
-		return refuse(FailedPrecondition, "status", "share is %s; unmanage it instead: deleting it would destroy the dataset", statusWord(st))
+		return refuseFor(cause.OfStatus(st), "status", "share is %s; unmanage it instead: deleting it would destroy the dataset", statusWord(st))
 	}
 	if st := tx.s.ShareStatus(s); !force && !deletable(st) {
-		return refuse(FailedPrecondition, "status", "share is %s; wait until it is available, or force the deletion", statusWord(st))
+		return refuseFor(cause.OfStatus(st), "status", "share is %s; wait until it is available, or force the deletion", statusWord(st))
 	}
 	return nil
 }

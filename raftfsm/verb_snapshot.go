@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -55,7 +56,7 @@ func (tx *txn) createSnapshot(c *raftv1.CreateSnapshot) (*tarnv1.Snapshot, *Erro
 
 func (tx *txn) checkSnapshottable(s *tarnv1.Share, asked *tarnv1.Snapshot) *Error {
 	if !s.GetSnapshotSupport() {
-		return refuse(FailedPrecondition, "share_id", "%s", tx.wording(
+		return refuseFor(cause.Unsupported, "share_id", "%s", tx.wording(
 			"the share has no snapshot_support; an operator can give it that: tarn share set "+s.GetId()+" --spec snapshot_support=true",
 			"the type of the share has no snapshot_support"))
 	}
@@ -63,7 +64,7 @@ func (tx *txn) checkSnapshottable(s *tarnv1.Share, asked *tarnv1.Snapshot) *Erro
 		return err
 	}
 	if st := tx.s.ShareStatus(s); st != tarnv1.Status_STATUS_AVAILABLE {
-		return refuse(FailedPrecondition, "share_id", "share is %s; take the snapshot when it is available", statusWord(st))
+		return refuseFor(cause.OfStatus(st), "share_id", "share is %s; take the snapshot when it is available", statusWord(st))
 	}
 	if err := tx.checkSnapshotSource(s, asked); err != nil {
 		return err
@@ -150,18 +151,21 @@ func (tx *txn) deleteSnapshot(c *raftv1.DeleteSnapshot) (*tarnv1.Snapshot, *Erro
 	for _, i := range slices.Collect(tx.s.InstancesOfSnapshot(snap.GetId())) {
 		tx.condemnInstance(next, i, c.GetForce())
 	}
+	if share, _ := tx.s.Share(snap.GetShareId()); tx.s.minVersion >= Version12 {
+		tx.passLostCopies(share)
+	}
 	tx.sweepSnapshot(snap.GetId())
 	return next, nil
 }
 
 func (tx *txn) checkSnapshotDeletable(snap *tarnv1.Snapshot, force bool) *Error {
 	if s, _ := tx.s.Share(snap.GetShareId()); revertNeeds(s, snap.GetGuid()) {
-		return refuse(FailedPrecondition, "id", "the share is being reverted to the snapshot; wait until it is available")
+		return refuseFor(cause.Busy, "id", "the share is being reverted to the snapshot; wait until it is available")
 	}
 	st := tx.s.SnapshotStatus(snap)
 	if st != tarnv1.Status_STATUS_AVAILABLE && st != tarnv1.Status_STATUS_ERROR && st != tarnv1.Status_STATUS_MANAGE_ERROR &&
 		!snap.GetDeleting() && !force {
-		return refuse(FailedPrecondition, "status", "snapshot is %s; wait until it is available, or force the deletion", statusWord(st))
+		return refuseFor(cause.OfStatus(st), "status", "snapshot is %s; wait until it is available, or force the deletion", statusWord(st))
 	}
 	return tx.checkNotCloning("id", snap)
 }
@@ -171,7 +175,7 @@ func (tx *txn) checkNotCloning(field string, snap *tarnv1.Snapshot) *Error {
 	for clone := range tx.s.SharesFromSnapshot(snap.GetId()) {
 		for r := range tx.s.replicasOf(clone.GetId()) {
 			if r.GetStatus() == tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT {
-				return refuse(FailedPrecondition, field, "share %s is being made from the snapshot; wait until it is available", clone.GetId())
+				return refuseFor(cause.Busy, field, "share %s is being made from the snapshot; wait until it is available", clone.GetId())
 			}
 		}
 	}

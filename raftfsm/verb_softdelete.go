@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -23,7 +24,7 @@ func (tx *txn) softDeleteShare(c *raftv1.SoftDeleteShare) (*tarnv1.Share, *Error
 		return nil, refuse(InvalidArgument, "keep", "must be positive")
 	}
 	if st := tx.s.ShareStatus(s); !deletable(st) || beingRemoved(st) {
-		return nil, refuse(FailedPrecondition, "status", "share is %s; delete it softly when it is available", statusWord(st))
+		return nil, refuseFor(cause.OfStatus(st), "status", "share is %s; delete it softly when it is available", statusWord(st))
 	}
 	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
 		return nil, err
@@ -47,7 +48,7 @@ func (tx *txn) restoreShare(c *raftv1.RestoreShare) (*tarnv1.Share, *Error) {
 	}
 	end := s.GetScheduledToBeDeletedAt()
 	if owner, _ := tx.owner(s); beingRemoved(owner.GetStatus()) || end != nil && !tx.cmd.GetProposedAt().AsTime().Before(end.AsTime()) {
-		return nil, refuse(FailedPrecondition, "status", "the share is being deleted for good; it cannot be restored any more")
+		return nil, refuseFor(cause.Deleted, "status", "the share is being deleted for good; it cannot be restored any more")
 	}
 	next := changeShare(s)
 	next.IsSoftDeleted, next.ScheduledToBeDeletedAt = false, nil
@@ -66,5 +67,5 @@ func checkNotDeleted(field string, s *tarnv1.Share) *Error {
 	if !s.GetIsSoftDeleted() {
 		return nil
 	}
-	return refuse(FailedPrecondition, field, "the share was deleted softly; `tarn share restore %s` brings it back", s.GetId())
+	return refuseFor(cause.Deleted, field, "the share was deleted softly; `tarn share restore %s` brings it back", s.GetId())
 }

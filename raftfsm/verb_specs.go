@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -82,7 +83,10 @@ func (tx *txn) planSpecs(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err 
 		return nil, nil, err
 	}
 	owner, _ := tx.owner(old)
-	next.HomeZone = homeZone(next, owner)
+	next.HomeZone = tx.homeZone(next, owner)
+	if readable := tarnv1.ReplicationType_REPLICATION_TYPE_READABLE; tx.s.minVersion >= Version12 && old.GetReplicationType() == readable && next.GetReplicationType() != readable {
+		next.AccessRevision, next.ReadableUntil = tx.s.index, tx.s.index
+	}
 	n := tx.s.charged(old.GetId())
 	return old, next, tx.checkQuota(next, replicaUse(next, n).minus(replicaUse(old, n)))
 }
@@ -95,19 +99,19 @@ func (tx *txn) checkReplicationChange(old, next *tarnv1.Share) *Error {
 	owner, _ := tx.owner(old)
 	switch {
 	case writable(old) || writable(next):
-		return refuse(FailedPrecondition, field, "a share is writable on all its replicas from its creation on or never; make a new share and copy the files")
+		return refuseFor(cause.Unsupported, field, "a share is writable on all its replicas from its creation on or never; make a new share and copy the files")
 	case owner == nil || isLeaving(owner.GetStatus()):
-		return refuse(FailedPrecondition, field, "the share is %s", statusWord(owner.GetStatus()))
+		return refuseFor(cause.Deleted, field, "the share is %s", statusWord(owner.GetStatus()))
 	case isFencing(old) || preparedPromotion(old) != nil:
-		return refuse(FailedPrecondition, field, "a promotion of the share is running; wait or cancel it first")
+		return refuseFor(cause.PromotionRunning, field, "a promotion of the share is running; wait or cancel it first")
 	case Unsettled(old):
-		return refuse(FailedPrecondition, field, "the state was restored from a backup and it is not settled yet who may write the share; wait for its hosts, or decide about its unknown replicas")
+		return refuseFor(cause.NeedsDecision, field, "the state was restored from a backup and it is not settled yet who may write the share; wait for its hosts, or decide about its unknown replicas")
 	case next.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED:
 		return nil
 	}
 	for _, r := range tx.s.ReplicasOfShare(old.GetId()) {
 		if r.GetId() != owner.GetId() {
-			return refuse(FailedPrecondition, field, "the share has %d replicas; delete all but the active one first: tarn replica delete %s",
+			return refuseFor(cause.HasReplicas, field, "the share has %d replicas; delete all but the active one first: tarn replica delete %s",
 				tx.s.countReplicas(old.GetId()), r.GetId())
 		}
 	}

@@ -1,8 +1,11 @@
 package raftfsm
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -76,6 +79,14 @@ func (tx *txn) storeType(old, next *tarnv1.ShareType) {
 		tx.unsetDefault(next.GetId())
 	}
 	tx.putType(next)
+	if tx.s.minVersion < Version12 || old.GetName() == next.GetName() {
+		return
+	}
+	for _, s := range slices.Collect(tx.s.SharesOfType(next.GetId())) {
+		s = changeShare(s)
+		s.ShareTypeName = next.GetName()
+		tx.putShare(s)
+	}
 }
 
 func (tx *txn) unsetDefault(except string) {
@@ -98,7 +109,7 @@ func (tx *txn) deleteShareType(c *raftv1.DeleteShareType) *Error {
 		return missing("id", "share type", c.GetId())
 	}
 	if s, used := first(tx.s.SharesOfType(t.GetId())); used {
-		return refuse(FailedPrecondition, "id", "share type %q is in use, by share %s for one; delete its shares first",
+		return refuseFor(cause.InUse, "id", "share type %q is in use, by share %s for one; delete its shares first",
 			t.GetName(), s.GetId())
 	}
 	mutable(tx.own, &tx.s.types).remove(t)

@@ -148,10 +148,19 @@ func (v *View) UserNamed(name string) (*tarnv1.User, bool) {
 	return r.GetUser(), ok
 }
 
-// UserByToken finds a user by the hash of its token; revoked ones are not found.
+// UserByToken finds a user by the hash of its token; revoked ones are not found. For the token before a renewal with
+// overlap, expires_at is the end of that token.
 func (v *View) UserByToken(hash string) (*tarnv1.User, bool) {
-	r, ok := v.userByToken(hash)
-	return r.GetUser(), ok
+	if r, ok := v.userByToken(hash); ok {
+		return r.GetUser(), true
+	}
+	r, ok := first(v.users.with(userByFormerToken, &raftv1.UserRecord{FormerTokenHash: hash}))
+	if !ok {
+		return nil, false
+	}
+	u := proto.CloneOf(r.GetUser())
+	u.ExpiresAt = u.GetFormerTokenEndsAt()
+	return u, true
 }
 
 // Users yields all users and revoked certificates by id.

@@ -15,11 +15,20 @@ func WantedReplicas(s *tarnv1.Share) int {
 }
 
 // homeZone returns Share.home_zone for a share that is about to be stored.
-func homeZone(s *tarnv1.Share, owner *tarnv1.Replica) string {
-	if WantedReplicas(s) == 0 {
+func (tx *txn) homeZone(s *tarnv1.Share, owner *tarnv1.Replica) string {
+	switch wanted, old := WantedReplicas(s) > 0, tx.s.minVersion < Version12; {
+	case old && !wanted:
 		return ""
+	case old:
+		return cmp.Or(s.GetHomeZone(), owner.GetAvailabilityZone())
+	case !wanted:
+		return s.GetHomeZone()
 	}
-	return cmp.Or(s.GetHomeZone(), owner.GetAvailabilityZone())
+	var founder *tarnv1.Replica // tells the zone of a share from before Version12
+	if l := s.GetFencing().GetLineage(); len(l) > 0 && l[0].GetEpoch() == 1 {
+		founder, _ = tx.s.Replica(l[0].GetOwnerReplicaId())
+	}
+	return cmp.Or(s.GetHomeZone(), s.GetFirstZone(), founder.GetAvailabilityZone(), owner.GetAvailabilityZone())
 }
 
 // deletesSecondaries reports whether deleting a share may also delete its secondaries: it has no more

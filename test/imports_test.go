@@ -52,6 +52,7 @@ var arrows = map[string][]string{
 	"internal":              {}, // what every package may use: it knows nothing of tarn
 	"internal/asof":         {"proto/tarn/v1"},
 	"internal/sysdisk":      {"internal/display", "internal/durable", "proto/tarn/v1"},
+	"internal/cause":        {"proto/tarn/v1"},
 	"internal/display":      {"proto/tarn/v1"},
 	"internal/condition":    {"internal/display", "internal/extraspec", "proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},

@@ -143,7 +143,7 @@ func (w *Worker) adoptSnapshots(ctx context.Context) error {
 		if _, taken := w.s.f.versions.Named(naming.UserPrefix + id); !w.s.adopts(x) || taken {
 			continue
 		}
-		err := w.cfg.Engine.RenameSnapshot(ctx, w.l.dataset(), x.GetManagedFrom(), naming.UserPrefix+id)
+		err := w.renameSnapshot(ctx, x.GetManagedFrom(), naming.UserPrefix+id)
 		if err != nil {
 			w.errorsOf[id] = err.Error()
 			errs = append(errs, fmt.Errorf("adopt snapshot %s: %w", x.GetManagedFrom(), err))

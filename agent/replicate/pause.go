@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -76,4 +77,18 @@ func clonesOf(all []zfs.Dataset, dataset string) (clones []string) {
 		}
 	}
 	return clones
+}
+
+// renameSnapshot renames a snapshot of the replica. If the engine fails because a clone is served, that clone pauses.
+func (w *Worker) renameSnapshot(ctx context.Context, from, to string) error {
+	err := w.cfg.Engine.RenameSnapshot(ctx, w.l.dataset(), from, to)
+	if !errors.Is(err, zfs.ErrBusy) || !w.cfg.Lacks.RenameBesideClones {
+		return err
+	}
+	ctx, resume := context.WithCancel(ctx)
+	defer resume()
+	if err := w.pauseClones(ctx); err != nil {
+		return err
+	}
+	return w.cfg.Engine.RenameSnapshot(ctx, w.l.dataset(), from, to)
 }

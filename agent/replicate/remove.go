@@ -45,7 +45,7 @@ func (w *Worker) retireOne(ctx context.Context, v zfs.Version, id string, base b
 	}
 	// If a clone or a hold keeps the snapshot, rename it: for its user it is then deleted.
 	if err != nil {
-		err = w.cfg.Engine.RenameSnapshot(ctx, v.Dataset, v.Name, naming.RetiredPrefix+id)
+		err = w.renameSnapshot(ctx, v.Name, naming.RetiredPrefix+id)
 	}
 	if err != nil {
 		w.errorsOf[id] = err.Error()
@@ -58,7 +58,7 @@ func (w *Worker) retireOne(ctx context.Context, v zfs.Version, id string, base b
 // releaseSnapshot renames a user's snapshot back to the name that it had before its adoption.
 func (w *Worker) releaseSnapshot(ctx context.Context, v zfs.Version, x *tarnv1.WantedSnapshot) error {
 	id := x.GetSnapshotId()
-	if err := w.cfg.Engine.RenameSnapshot(ctx, v.Dataset, v.Name, x.GetManagedFrom()); err != nil {
+	if err := w.renameSnapshot(ctx, v.Name, x.GetManagedFrom()); err != nil {
 		w.errorsOf[id] = err.Error()
 		return err
 	}

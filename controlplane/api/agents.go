@@ -13,6 +13,7 @@ import (
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -196,7 +197,7 @@ func checkSession(v *raftfsm.View, hostID, session string) error {
 		return gate.NotFound("host", hostID)
 	}
 	if h.GetSessionId() != session {
-		return gate.Refused("session_id", "another session of this host has registered since; register again")
+		return gate.Refused(cause.Ended, "session_id", "another session of this host has registered since; register again")
 	}
 	return nil
 }

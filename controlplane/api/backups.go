@@ -12,6 +12,7 @@ import (
 
 	"tarn/controlplane/backup"
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -75,7 +76,7 @@ func (s *operators) newDownload(sealed bool) (*download, error) {
 	pieces := backup.Chunks(s.backupInfo(v), v, backupPiece)
 	if sealed {
 		if s.Authority.CA == nil {
-			return nil, gate.Refused("", "the leader has no key of the authority, which encrypts the control-plane backups for off-site hosts")
+			return nil, gate.Refused(cause.Misconfigured, "", "the leader has no key of the authority, which encrypts the control-plane backups for off-site hosts")
 		}
 		secret, err := s.Authority.CA.KeyPEM()
 		if err != nil {
@@ -130,7 +131,7 @@ func (d *download) read(number uint64) (*tarnv1.ReadBackupResponse, error) {
 	case d.piece != nil && !d.piece.GetLast() && number == d.count+1:
 		d.count = number
 	default:
-		return nil, gate.Refused("piece", "pieces are read one after the other; begin again without an id")
+		return nil, gate.Refused(cause.Conflict, "piece", "pieces are read one after the other; begin again without an id")
 	}
 	data := d.ahead
 	if err := d.advance(); err != nil {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -39,7 +40,7 @@ func (c *core) checkOffsiteBackup(ctx context.Context, v *raftfsm.View, req *tar
 		return nil
 	}
 	if why := c.secretsIn(ctx, v, source.GetHostId(), source.GetDataset(), share.GetTree()); why != "" {
-		return gate.Refused("share_id", "%s: %s", hostPart(source.GetHost()), why)
+		return gate.Refused(cause.Unsupported, "share_id", "%s: %s", hostPart(source.GetHost()), why)
 	}
 	return nil
 }
@@ -48,14 +49,14 @@ func (c *core) checkOffsiteBackup(ctx context.Context, v *raftfsm.View, req *tar
 func backupClone(who gate.Caller, req *tarnv1.CreateShareRequest, h *history) (*tarnv1.CreateShareRequest, error) {
 	switch i := slices.IndexFunc(h.replicas, func(r replicaStates) bool { return r.answer.GetVolume() }); {
 	case !who.IsOperator():
-		return nil, gate.Refused("from_share_id", "the share is a backup, which may have the secrets of a machine; ask an operator")
+		return nil, gate.Refused(cause.Forbidden, "from_share_id", "the share is a backup, which may have the secrets of a machine; ask an operator")
 	case h.share.GetTree() != nil:
-		return nil, gate.Refused("from_share_id", "a backup is cloned one file system at a time: `tarn group show %s` lists them, and `tarn recover` brings the whole tree", h.share.GetId())
+		return nil, gate.Refused(cause.Unsupported, "from_share_id", "a backup is cloned one file system at a time: `tarn group show %s` lists them, and `tarn recover` brings the whole tree", h.share.GetId())
 	case i >= 0:
-		return nil, gate.Refused("from_share_id", "it is a volume; as root on %s, `tarn file device %s --at %s` gives its state a device",
+		return nil, gate.Refused(cause.Unsupported, "from_share_id", "it is a volume; as root on %s, `tarn file device %s --at %s` gives its state a device",
 			hostPart(h.replicas[i].GetHost()), display.ShellWord(h.replicas[i].GetDataset()), stamp(h.at))
 	case len(h.replicas) == 0:
-		return nil, gate.Refused("availability_zone", "the backup has no copy there, and its source gets no clone; `tarn replica list --share %s` shows the copies", h.share.GetId())
+		return nil, gate.Refused(cause.NoPlace, "availability_zone", "the backup has no copy there, and its source gets no clone; `tarn replica list --share %s` shows the copies", h.share.GetId())
 	}
 	own := proto.CloneOf(req) // it is no backup, whatever its type, and has the key of the copy if that is encrypted
 	own.ExtraSpecs = map[string]string{}

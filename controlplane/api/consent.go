@@ -5,6 +5,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -21,7 +22,7 @@ func (s *replicas) checkConsent(v *raftfsm.View, share *tarnv1.Share, target *ta
 		return nil // The consent sets no limit, and no snapshot can be lost.
 	}
 	if text := reconcile.Objection(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), target, consent); text != "" {
-		return gate.Refused("consent", "the promotion %s", text)
+		return gate.Refused(cause.NeedsConsent, "consent", "the promotion %s", text)
 	}
 	return nil
 }

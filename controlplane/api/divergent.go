@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -196,7 +197,7 @@ func (s *replicas) copyOf(v *raftfsm.View, who gate.Caller, guid uint64, hostID 
 			continue
 		}
 		if found != nil && found.GetHostId() != c.GetHostId() {
-			return nil, gate.Refused("host_id", "hosts %s and %s both have a copy of that GUID; say which", found.GetHostId(), c.GetHostId())
+			return nil, gate.Refused(cause.Conflict, "host_id", "hosts %s and %s both have a copy of that GUID; say which", found.GetHostId(), c.GetHostId())
 		}
 		found = c
 	}

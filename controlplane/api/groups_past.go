@@ -14,6 +14,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -38,7 +39,7 @@ const (
 func eachMember[T any](ctx context.Context, v *raftfsm.View, group *tarnv1.Share, ask func(context.Context, *tarnv1.Share) (*T, error)) ([]*T, error) {
 	members := v.MembersOf(group)
 	if len(members) > maxAskedMembers {
-		return nil, gate.Refused("id", "the group has %d members, and the past of at most %d is looked up at once; name one member, or a snapshot of the group", len(members), maxAskedMembers)
+		return nil, gate.Refused(cause.Limit, "id", "the group has %d members, and the past of at most %d is looked up at once; name one member, or a snapshot of the group", len(members), maxAskedMembers)
 	}
 	all := make([]*T, len(members))
 	asking, ctx := errgroup.WithContext(ctx)
@@ -46,7 +47,7 @@ func eachMember[T any](ctx context.Context, v *raftfsm.View, group *tarnv1.Share
 	for i, m := range members {
 		asking.Go(func() (err error) {
 			if all[i], err = ask(ctx, m); err != nil {
-				return gate.Refused("at", "member %s: %s", problem.QuotedName(m), violationsOf(err)[0].GetRule())
+				return gate.Refused(cause.NoSuchState, "at", "member %s: %s", problem.QuotedName(m), violationsOf(err)[0].GetRule())
 			}
 			return nil
 		})
@@ -84,7 +85,7 @@ func (c *core) cloneGroup(ctx context.Context, v *raftfsm.View, req *tarnv1.Crea
 		return nil
 	}
 	if v.CommandVersion() < raftfsm.Version9 {
-		return gate.Refused("from_share_id", "a group is cloned only when all control-plane nodes are upgraded; until then name one of its members")
+		return gate.Refused(cause.NeedsUpgrade, "from_share_id", "a group is cloned only when all control-plane nodes are upgraded; until then name one of its members")
 	}
 	all := activeFirst(v, group)
 	i := slices.IndexFunc(all, func(r *tarnv1.Replica) bool {
@@ -92,7 +93,7 @@ func (c *core) cloneGroup(ctx context.Context, v *raftfsm.View, req *tarnv1.Crea
 		return on && matches(req.GetAvailabilityZone(), r.GetAvailabilityZone()) && onHost(r.GetHost(), r.GetHostId(), req.GetOnlyHost())
 	})
 	if i < 0 {
-		return gate.Refused("availability_zone", "the group has no such replica there, and a clone is made beside a replica; `tarn replica list --share %s` shows where they are", group.GetId())
+		return gate.Refused(cause.NoPlace, "availability_zone", "the group has no such replica there, and a clone is made beside a replica; `tarn replica list --share %s` shows where they are", group.GetId())
 	}
 	place.OnlyHost, place.InPlace = all[i].GetHost(), true
 	verb.Share.InPlace, verb.Share.Tree = true, &tarnv1.Tree{OwnPaths: true}
@@ -143,7 +144,7 @@ func snapshotOrigins(v *raftfsm.View, whole *tarnv1.Snapshot, root *tarnv1.Repli
 			continue
 		}
 		if here, _ := v.InstanceOn(snap.GetId(), v.Beside(m, root).GetId()); here.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
-			return nil, gate.Refused("snapshot_id", "member %s does not have the snapshot there; `tarn group show %s` says why", problem.QuotedName(m), m.GetGroupId())
+			return nil, gate.Refused(cause.NoSuchState, "snapshot_id", "member %s does not have the snapshot there; `tarn group show %s` says why", problem.QuotedName(m), m.GetGroupId())
 		}
 		all = append(all, &tarnv1.ShareOrigin{ShareId: m.GetId(), Guid: snap.GetGuid(), TakenAt: snap.GetTakenAt()})
 	}
@@ -224,7 +225,7 @@ func checkGroupSnapshot(v *raftfsm.View, group *tarnv1.Share) error {
 		total += len(v.Beside(m, owner).GetDataset()) + snapshotBytes
 	}
 	if total > maxSnapshotBytes {
-		return gate.Refused("share_id", "the names of the group's datasets are too long for one zfs command; run `tarn snapshot create MEMBER` for single members")
+		return gate.Refused(cause.Limit, "share_id", "the names of the group's datasets are too long for one zfs command; run `tarn snapshot create MEMBER` for single members")
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -149,12 +150,12 @@ func (h *history) newest() (*tarnv1.HistoryState, error) {
 		}
 	}
 	if h.consistent {
-		return nil, gate.Refused("at", "`tarn mark` has taken no state that is kept and as old as %s%s; `tarn history %s --consistent` lists its states", stamp(h.at), unknown, h.share.GetId())
+		return nil, gate.Refused(cause.NoSuchState, "at", "`tarn mark` has taken no state that is kept and as old as %s%s; `tarn history %s --consistent` lists its states", stamp(h.at), unknown, h.share.GetId())
 	}
 	if len(all) == 0 {
-		return nil, gate.Refused("at", "no state of the share was found%s", unknown)
+		return nil, gate.Refused(cause.NoSuchState, "at", "no state of the share was found%s", unknown)
 	}
-	return nil, gate.Refused("at", "%s is before the oldest state, which is of %s%s; `tarn share history %s` lists the states",
+	return nil, gate.Refused(cause.NoSuchState, "at", "%s is before the oldest state, which is of %s%s; `tarn share history %s` lists the states",
 		stamp(h.at), stamp(all[0].GetTakenAt()), unknown, h.share.GetId())
 }
 

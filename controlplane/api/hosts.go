@@ -124,12 +124,12 @@ func (s *hosts) ListHosts(ctx context.Context, req *tarnv1.ListHostsRequest) (*t
 		}
 	}
 	for _, h := range refusals {
-		if _, known := v.Host(h.GetId()); !known && matches(req.GetAvailabilityZone(), h.GetAvailabilityZone()) && req.GetState() == 0 {
+		if _, known := v.Host(h.GetId()); !known && matches(req.GetAvailabilityZone(), h.GetAvailabilityZone()) && req.GetState() == 0 && req.GetPageToken() == "" {
 			out.RefusedHosts = append(out.RefusedHosts, h)
 		}
 	}
 	slices.SortFunc(out.RefusedHosts, func(a, b *tarnv1.Host) int { return cmp.Compare(a.GetName()+a.GetId(), b.GetName()+b.GetId()) })
-	slices.SortFunc(out.Hosts, func(a, b *tarnv1.Host) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	out.Hosts, out.NextPageToken = pageOrAll(out.Hosts, req.GetLimit(), req.GetPageToken(), func(h *tarnv1.Host) gate.Cursor { return gate.Cursor{Text: h.GetName(), ID: h.GetId()} })
 	return out, nil
 }
 
@@ -238,9 +238,7 @@ func (s *hosts) ListPools(ctx context.Context, req *tarnv1.ListPoolsRequest) (*t
 			}
 		}
 	}
-	slices.SortFunc(out.Pools, func(a, b *tarnv1.PoolView) int {
-		return cmp.Compare(a.GetPool().GetFullName(), b.GetPool().GetFullName())
-	})
+	out.Pools, out.NextPageToken = pageOrAll(out.Pools, req.GetLimit(), req.GetPageToken(), func(p *tarnv1.PoolView) gate.Cursor { return gate.Cursor{ID: p.GetPool().GetFullName()} })
 	return out, nil
 }
 

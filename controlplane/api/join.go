@@ -16,6 +16,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identity"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -35,7 +36,7 @@ func (s *joins) Join(ctx context.Context, req *tarnv1.JoinRequest) (*tarnv1.Join
 		return nil, connect.NewError(connect.CodeResourceExhausted, errors.New("too many attempts to join, wait a second"))
 	}
 	if s.Authority.CA == nil {
-		return nil, gate.Refused("", "this node has no key of the authority; ask one that has ca.key")
+		return nil, gate.Refused(cause.Misconfigured, "", "this node has no key of the authority; ask one that has ca.key")
 	}
 	token, err := identity.ParseToken(req.GetToken())
 	if err != nil {
@@ -88,7 +89,7 @@ func (s *joins) identityFor(token identity.Token, t *raftv1.JoinToken, id string
 		id = personID(token)
 	}
 	if s.State.View().Revoked(id) {
-		return "", gate.Refused("node_id", "was revoked, for good: join with a new one")
+		return "", gate.Refused(cause.Ended, "node_id", "was revoked, for good: join with a new one")
 	}
 	if id == t.GetNodeId() || id == t.GetUsedBy() {
 		return id, nil
@@ -108,7 +109,7 @@ func (s *joins) checkUnusedID(id string) error {
 		return err
 	}
 	if user || host || node {
-		return gate.Refused("node_id", "is of another identity of this cluster: join with a new one; a machine that comes back needs a token of `tarn operator token create ROLE --returning NODE`")
+		return gate.Refused(cause.Exists, "node_id", "is of another identity of this cluster: join with a new one; a machine that comes back needs a token of `tarn operator token create ROLE --returning NODE`")
 	}
 	return nil
 }
@@ -150,7 +151,7 @@ func (s *joins) admit(ctx context.Context, used *raftv1.JoinToken, id string, cs
 // caller's current one; any subject in the request is ignored.
 func (s *joins) Renew(ctx context.Context, req *tarnv1.RenewRequest) (*tarnv1.RenewResponse, error) {
 	if s.Authority.CA == nil {
-		return nil, gate.Refused("", "this node has no key of the authority; ask one that has ca.key")
+		return nil, gate.Refused(cause.Misconfigured, "", "this node has no key of the authority; ask one that has ca.key")
 	}
 	if gate.From(ctx).Name != "" {
 		return nil, gate.Denied("a user token is renewed by making another one")

@@ -7,6 +7,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identity"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -31,7 +32,7 @@ func (s *operators) returningID(role identity.Role, ref string) (string, error) 
 			return "", err
 		}
 		if host.GetOffsite() != (role == identity.RoleOffsite) {
-			return "", gate.Refused("role", "does not fit host %s: an off-site host returns with the role offsite, and any other with agent", host.GetName())
+			return "", gate.Refused(cause.Conflict, "role", "does not fit host %s: an off-site host returns with the role offsite, and any other with agent", host.GetName())
 		}
 		id = host.GetId()
 	} else if node, err := s.isMember(ref); err != nil {
@@ -40,7 +41,7 @@ func (s *operators) returningID(role identity.Role, ref string) (string, error) 
 		return "", gate.NotFound("control-plane node", ref)
 	}
 	if v.Revoked(id) {
-		return "", gate.Refused("node_id", "was revoked, for good: it joins as a new one, with a token that names nobody")
+		return "", gate.Refused(cause.Ended, "node_id", "was revoked, for good: it joins as a new one, with a token that names nobody")
 	}
 	return id, nil
 }

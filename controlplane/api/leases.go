@@ -7,6 +7,7 @@ import (
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -53,7 +54,7 @@ func (s *agentService) grant(req *tarnv1.RenewLeaseRequest, out *tarnv1.RenewLea
 		return err
 	}
 	if !recorded {
-		return gate.Refused("session_id", "another machine is about to register as this host")
+		return gate.Refused(cause.Ended, "session_id", "another machine is about to register as this host")
 	}
 	if out.Unchanged = assignment.Unchanged(v, host, req.GetRevision()); out.GetUnchanged() {
 		s.Count("lease", "granted", int(req.GetShareCount()))

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -19,7 +20,7 @@ func (s *agentService) Leave(ctx context.Context, req *tarnv1.LeaveRequest) (*ta
 		return nil, err
 	}
 	if v.CommandVersion() < raftfsm.Version9 {
-		return nil, gate.Refused("host_id", "not all control-plane nodes are upgraded")
+		return nil, gate.Refused(cause.NeedsUpgrade, "host_id", "not all control-plane nodes are upgraded")
 	}
 	out := &tarnv1.LeaveResponse{Shares: endingShares(v, req.GetHostId())}
 	if !req.GetDryRun() {

@@ -6,6 +6,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -41,7 +42,7 @@ func (s *agentService) admitMachine(h *tarnv1.Host) (taken func(error), err erro
 		settle(false, true)
 	}
 	s.Logger.Warn("two machines claim one host's identity, or one was rebooted a moment ago", "host", h.GetName(), "refused_session", h.GetSessionId())
-	return nil, gate.Refused("host.machine",
+	return nil, gate.Refused(cause.Busy, "host.machine",
 		"another machine is registered as host %s, and may have been at work less than %s ago. After a reboot this passes by itself; a clone needs an identity and a data directory of its own: tarn operator token create agent",
 		stored.GetName(), wait)
 }

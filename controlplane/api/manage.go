@@ -6,6 +6,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -62,7 +63,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 		return nil, nil, refusal
 	}
 	if specs.DriverHandlesShareServers {
-		return nil, nil, gate.Refused("share_type", "a dataset cannot be taken into a share network; choose a type with %s=false", extraspec.ServersKey)
+		return nil, nil, gate.Refused(cause.Unsupported, "share_type", "a dataset cannot be taken into a share network; choose a type with %s=false", extraspec.ServersKey)
 	}
 	if req.GetSizeGib() > 0 {
 		if err := checkTypeLimits(specs, create, nil); err != nil {
@@ -113,7 +114,7 @@ func placeOf(v *raftfsm.View, field, ref, dataset string) (string, error) {
 		}
 		pools = append(pools, p.GetName())
 	}
-	return "", gate.Refused(field, "the agent of host %s does not use pool %q; it uses %s: run `tarn setup --pool %[2]s` there, or name another host",
+	return "", gate.Refused(cause.NoPlace, field, "the agent of host %s does not use pool %q; it uses %s: run `tarn setup --pool %[2]s` there, or name another host",
 		h.GetName(), pool, strings.Join(pools, ", "))
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/cause"
 	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -39,7 +40,7 @@ func (s *replicas) MendReplica(ctx context.Context, req *tarnv1.MendReplicaReque
 	}
 	pool, _ := s.Soft.Pool(r.GetHostId(), r.GetPool())
 	if out.NeededBytes, out.FreeBytes = s.sourceBytes(v, damaged), int64(pool.GetFreeCapacityGib()*(1<<30)); out.GetNeededBytes() > out.GetFreeBytes() {
-		return nil, gate.Refused("", "a new copy needs up to %s beside the damaged one, and its pool has %s free: add space, or make a copy elsewhere with `tarn replica create %s --to HOST`",
+		return nil, gate.Refused(cause.NoPlace, "", "a new copy needs up to %s beside the damaged one, and its pool has %s free: add space, or make a copy elsewhere with `tarn replica create %s --to HOST`",
 			display.Bytes(out.GetNeededBytes()), display.Bytes(out.GetFreeBytes()), r.GetShareId())
 	}
 	if !req.GetDryRun() {
@@ -52,7 +53,7 @@ func (s *replicas) MendReplica(ctx context.Context, req *tarnv1.MendReplicaReque
 func (s *replicas) damagedParts(v *raftfsm.View, r *tarnv1.Replica) ([]*tarnv1.Replica, error) {
 	share, _ := v.Share(r.GetShareId())
 	if share.GetFencing().GetOwnerReplicaId() == r.GetId() || raftfsm.Mirrored(share) {
-		return nil, gate.Refused("", "the replica is active, and only a copy can be sent anew; see `tarn runbook damaged data`")
+		return nil, gate.Refused(cause.ActiveReplica, "", "the replica is active, and only a copy can be sent anew; see `tarn runbook damaged data`")
 	}
 	all := []*tarnv1.Replica{r}
 	for _, m := range v.MembersOf(share) {
@@ -67,7 +68,7 @@ func (s *replicas) damagedParts(v *raftfsm.View, r *tarnv1.Replica) ([]*tarnv1.R
 	case v.Suspect(r):
 		return all, nil
 	}
-	return nil, gate.Refused("", "the copy has no known damage; `zpool scrub` on its host looks for that")
+	return nil, gate.Refused(cause.Conflict, "", "the copy has no known damage; `zpool scrub` on its host looks for that")
 }
 
 // datasetToMend returns the GUID of a copy's dataset. It refuses unless the active replica can replace that.
@@ -75,11 +76,11 @@ func (s *replicas) datasetToMend(v *raftfsm.View, share *tarnv1.Share, r *tarnv1
 	owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
 	switch source, own := s.Soft.FreshReport(owner, time.Now()), s.Soft.FreshReport(r, time.Now()); {
 	case !source.GetWritable() || reconcile.Damaged(source) || v.Suspect(owner):
-		return 0, gate.Refused("", "the active replica of %q is not served, or may be damaged, too, so this copy may be the best that is left; see `tarn share show %s`", share.GetName(), share.GetId())
+		return 0, gate.Refused(cause.WouldLoseData, "", "the active replica of %q is not served, or may be damaged, too, so this copy may be the best that is left; see `tarn share show %s`", share.GetName(), share.GetId())
 	case share.GetFencing().GetPreparing() != nil && !share.GetFencing().GetPreparing().GetCancelled():
-		return 0, gate.Refused("", "a promotion of the share is running; try again when it has ended")
+		return 0, gate.Refused(cause.PromotionRunning, "", "a promotion of the share is running; try again when it has ended")
 	case own.GetDatasetGuid() == 0:
-		return 0, gate.Refused("", "its host does not report the dataset of %q: start or upgrade the agent, and import the pool", share.GetName())
+		return 0, gate.Refused(cause.NotReported, "", "its host does not report the dataset of %q: start or upgrade the agent, and import the pool", share.GetName())
 	default:
 		return own.GetDatasetGuid(), nil
 	}

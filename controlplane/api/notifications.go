@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/notify"
 	"tarn/controlplane/problem"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -91,7 +92,7 @@ func (s *notifications) TestReceiver(ctx context.Context, req *tarnv1.ReceiverRe
 	ctx, cancel := context.WithTimeout(ctx, receiverTestTime)
 	defer cancel()
 	if err := (notify.Sender{}).Send(ctx, r, notify.TestMessage(s.ClusterID, s.NodeName)); err != nil {
-		return nil, gate.Refused("", "receiver %s (%s) fails: %v", req.GetName(), r.GetReceiver().GetDestination(), err)
+		return nil, gate.Refused(cause.Misconfigured, "", "receiver %s (%s) fails: %v", req.GetName(), r.GetReceiver().GetDestination(), err)
 	}
 	return &tarnv1.Empty{}, nil
 }

@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/recovery"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -68,7 +69,7 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 		if source := v.Beside(m, from); raftfsm.HasData(source) {
 			said := s.Soft.FreshReport(source, time.Now())
 			if said.GetHeadGuid() == 0 {
-				return nil, gate.Refused("", "%s has not reported its data of share %s: start that host and import its pool; `tarn doctor` there says more", from.GetHost(), problem.QuotedName(m))
+				return nil, gate.Refused(cause.NotReported, "", "%s has not reported its data of share %s: start that host and import its pool; `tarn doctor` there says more", from.GetHost(), problem.QuotedName(m))
 			}
 			c.Epochs[m.GetId()] = min(said.GetObservedEpoch(), recovery.MaxEpoch)
 		}
@@ -81,7 +82,7 @@ func upHost(v *raftfsm.View, place string) (*tarnv1.Host, string, error) {
 	name, pool, _ := strings.Cut(place, "#")
 	host, err := hostByRef(v, name)
 	if err == nil && host.GetState() != tarnv1.HostState_HOST_STATE_UP {
-		err = gate.Refused("", "host %s is not up yet: `tarn doctor` there says why", name)
+		err = gate.Refused(cause.NotReported, "", "host %s is not up yet: `tarn doctor` there says why", name)
 	}
 	return host, pool, err
 }
@@ -107,7 +108,7 @@ func (s *replicas) checkReplicaLost(v *raftfsm.View, share *tarnv1.Share, r *tar
 	case said.GetHeadGuid() != 0 || said.GetReady():
 		return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: "share " + problem.QuotedName(share) + " is not lost: " + host.GetName() + " has its data"}
 	case !missing && !empty:
-		return gate.Refused("", "host %s has not said whether it has the data of share %s: `tarn replica show %s` says more", host.GetName(), problem.QuotedName(share), r.GetId())
+		return gate.Refused(cause.NotReported, "", "host %s has not said whether it has the data of share %s: `tarn replica show %s` says more", host.GetName(), problem.QuotedName(share), r.GetId())
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identity"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -109,7 +110,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 		RulesHash:       s.Policies.Policy().Hash(),
 		AuthorityEndsAt: upkeep.AuthorityEnds,
 		OverdueBackup:   upkeep.Backup,
-		SystemDisk:      upkeep.Disk,
+		SystemDisk:      upkeep.Disk, KeystoneError: upkeep.KeystoneError,
 	}, nil
 }
 
@@ -118,7 +119,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 func (s *operators) checkCommandVersion(req *tarnv1.HelloRequest) error {
 	have := s.State.View().CommandVersion()
 	if knows := max(1, req.GetCommandVersion()); !req.GetStillMember() && knows < have {
-		return gate.Refused("command_version", "the cluster is at command version %d, this node knows up to %d: install a newer tarn on it", have, knows)
+		return gate.Refused(cause.NeedsUpgrade, "command_version", "the cluster is at command version %d, this node knows up to %d: install a newer tarn on it", have, knows)
 	}
 	return nil
 }
@@ -128,7 +129,7 @@ func (s *operators) checkCommandVersion(req *tarnv1.HelloRequest) error {
 func (s *operators) CreateJoinToken(ctx context.Context, req *tarnv1.CreateJoinTokenRequest) (*tarnv1.CreateJoinTokenResponse, error) {
 	ca := s.Authority.CA
 	if ca == nil {
-		return nil, gate.Refused("", "this node has no key of the authority; ask one that has ca.key")
+		return nil, gate.Refused(cause.Misconfigured, "", "this node has no key of the authority; ask one that has ca.key")
 	}
 	returning, err := s.returningID(identity.Role(req.GetRole()), req.GetNodeId())
 	if err != nil {

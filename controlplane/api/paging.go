@@ -72,3 +72,12 @@ func page[T any](all iter.Seq[T], keep func(T) bool, at func(T) gate.Cursor, w w
 	}
 	return found, next, total
 }
+
+// pageOrAll is page for the lists that return all their records, sorted, unless a request asks for a page.
+func pageOrAll[T any](all []T, limit int32, token string, at func(T) gate.Cursor) (found []T, next string) {
+	if limit == 0 && token == "" {
+		limit = int32(len(all))
+	}
+	found, next, _ = page(slices.Values(all), func(T) bool { return true }, at, window{limit: limit, token: token})
+	return found, next
+}

@@ -8,6 +8,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -64,7 +65,7 @@ func (p *placer) placeCompanion(cmd *raftv1.Command, req *schedule.Request) erro
 		if none, ok := errors.AsType[*schedule.Failure](err); ok {
 			err = none.Brief()
 		}
-		return gate.Refused("share_id", "a writable share has one replica or three, so the second brings a third, and that finds no host: %v", err)
+		return gate.Refused(cause.NoPlace, "share_id", "a writable share has one replica or three, so the second brings a third, and that finds no host: %v", err)
 	}
 	third.HostId, third.Pool = chosen.HostID, chosen.Pool
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -68,14 +69,14 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 		}
 	}
 	if len(h.replicas) == 0 {
-		return nil, nil, gate.Refused("availability_zone", "the share has no replica there, and a clone is made beside a replica; `tarn replica list --share %s` shows where they are", h.share.GetId())
+		return nil, nil, gate.Refused(cause.NoPlace, "availability_zone", "the share has no replica there, and a clone is made beside a replica; `tarn replica list --share %s` shows where they are", h.share.GetId())
 	}
 	state, err := h.newest()
 	if err != nil {
 		return nil, nil, err
 	}
 	if extraspec.Encrypted(h.share.GetExtraSpecs()) && !backup {
-		return nil, nil, gate.Refused("from_share_id", "the share is encrypted, and a clone could not have a key of its own; the state is of %s: %s",
+		return nil, nil, gate.Refused(cause.Unsupported, "from_share_id", "the share is encrypted, and a clone could not have a key of its own; the state is of %s: %s",
 			stamp(state.GetTakenAt()), readAdvice(h.share, state))
 	}
 	req = proto.CloneOf(req)
@@ -86,12 +87,12 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	}
 	share := cmd.GetCreateShare().GetShare()
 	if extraspec.Encrypted(share.GetExtraSpecs()) {
-		return nil, nil, gate.Refused("share_type", "is for encrypted shares, and a clone is as unencrypted as its source; choose another type")
+		return nil, nil, gate.Refused(cause.Unsupported, "share_type", "is for encrypted shares, and a clone is as unencrypted as its source; choose another type")
 	}
 	share.Origin.Guid, share.Origin.TakenAt = state.GetGuid(), state.GetTakenAt()
 	holder := holderFor(v, h, state)
 	if root := holder.answer.GetLockedRoot(); root != "" {
-		return nil, nil, gate.Refused("from_share_id", "the copy is encrypted, and its clone needs the key: run `zfs load-key %s` on %s", display.ShellWord(root), hostPart(holder.GetHost()))
+		return nil, nil, gate.Refused(cause.NeedsKey, "from_share_id", "the copy is encrypted, and its clone needs the key: run `zfs load-key %s` on %s", display.ShellWord(root), hostPart(holder.GetHost()))
 	}
 	place.OnlyHost, place.InPlace = holder.GetHost(), true
 	place.SnapshotPools = []schedule.PoolRef{{HostID: holder.GetHostId(), Pool: holder.GetPool()}}
@@ -120,11 +121,11 @@ func planSnapshotOfState(asked *tarnv1.Snapshot, find finder) error {
 			continue
 		}
 		if r.failure != "" {
-			return gate.Refused("at", "a snapshot has to be on every replica, and the states of replica %s are unknown: %s. Try again later, or %s",
+			return gate.Refused(cause.NotReported, "at", "a snapshot has to be on every replica, and the states of replica %s are unknown: %s. Try again later, or %s",
 				r.GetId(), r.failure, readAdvice(h.share, state))
 		}
 		if !slices.Contains(state.GetReplicaIds(), r.GetId()) {
-			return gate.Refused("at", "a snapshot has to be on every replica, and replica %s does not have the state of %s; %s",
+			return gate.Refused(cause.NoSuchState, "at", "a snapshot has to be on every replica, and replica %s does not have the state of %s; %s",
 				r.GetId(), stamp(state.GetTakenAt()), readAdvice(h.share, state))
 		}
 	}
@@ -145,10 +146,10 @@ func planRevert(v *raftfsm.View, req *tarnv1.RevertShareRequest, find, whole fin
 		return nil, &raftfsm.Error{Code: raftfsm.Aborted, Field: "expected_guid", Message: "the history has changed, and the newest state at that time is now the one of " +
 			stamp(state.GetTakenAt()) + "; look at it and try again"}
 	case active.failure != "":
-		return nil, gate.Refused("at", "the states of the active replica are unknown: %s", active.failure)
+		return nil, gate.Refused(cause.NotReported, "at", "the states of the active replica are unknown: %s", active.failure)
 	case !slices.Contains(state.GetReplicaIds(), fencing.GetOwnerReplicaId()):
 		holder, _ := v.Replica(state.GetReplicaIds()[0])
-		return nil, gate.Refused("at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
+		return nil, gate.Refused(cause.NoSuchState, "at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
 			stamp(state.GetTakenAt()), v.Promotable(holder), readAdvice(h.share, state))
 	}
 	if err = checkNoLaterSnapshot(v, req.GetId(), whole, state); err == nil && len(state.GetReplicaIds()) < len(h.replicas) {
@@ -172,7 +173,7 @@ func checkNoLaterSnapshot(v *raftfsm.View, shareID string, whole finder, target 
 			return slices.IndexFunc(h.replicas[0].answer.GetStates(), func(s *tarnv1.HistoryState) bool { return s.GetGuid() == guid })
 		}
 		if position(snap.GetGuid()) > position(target.GetGuid()) {
-			return gate.Refused("at", "snapshot %s is later than that state, despite its date, and a revert would lose it; delete it first, or %s",
+			return gate.Refused(cause.HasSnapshots, "at", "snapshot %s is later than that state, despite its date, and a revert would lose it; delete it first, or %s",
 				cmp.Or(snap.GetName(), snap.GetId()), readAdvice(h.share, target))
 		}
 	}
@@ -201,7 +202,7 @@ func checkCopiesKeepHistory(whole finder, target *tarnv1.HistoryState) error {
 			}
 		}
 		if len(alone) > 0 {
-			return gate.Refused("at", "replica %s lacks the state of %s, and would have to put %d older states aside that only it has. Promote it and go back to its state of %s, or %s",
+			return gate.Refused(cause.WouldLoseData, "at", "replica %s lacks the state of %s, and would have to put %d older states aside that only it has. Promote it and go back to its state of %s, or %s",
 				r.GetId(), stamp(target.GetTakenAt()), len(alone), stamp(alone[len(alone)-1].GetTakenAt()), readAdvice(h.share, target))
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -79,8 +80,8 @@ func (s *replicas) checkTarget(v *raftfsm.View, who gate.Caller, share *tarnv1.S
 	if contact := s.Soft.Contact(target); !force && contact.Host.AwaitsTurn(time.Now(), contact.TTL) {
 		return connect.NewError(connect.CodeUnavailable, errors.New("the leader is new, and has no report on the replica yet; nothing was stopped: try again in a few seconds"))
 	}
-	if why := s.newJudge(v).Refusal(share, target, force, who.IsOperator()); why != "" {
-		return gate.Refused("id", "%s", why)
+	if why, reason := s.newJudge(v).Refusal(share, target, force, who.IsOperator()); why != "" {
+		return gate.Refused(reason, "id", "%s", why)
 	}
 	return nil
 }
@@ -157,7 +158,7 @@ func (s *replicas) CancelPromotion(ctx context.Context, req *tarnv1.CancelPromot
 			running.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && raftfsm.Unsettled(share) {
 			// The promotion may have finished after the backup. Its target would then own the epoch
 			// that a cancellation gives to the former owner.
-			return nil, gate.Refused("share_id", "the control plane was restored from a backup of the middle of this promotion, and not every replica has said what it has since; `tarn share show` names them")
+			return nil, gate.Refused(cause.NeedsDecision, "share_id", "the control plane was restored from a backup of the middle of this promotion, and not every replica has said what it has since; `tarn share show` names them")
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_CancelPromotion{CancelPromotion: &raftv1.CancelPromotion{
 			ShareId: share.GetId(), OpId: op,
@@ -174,7 +175,7 @@ func (s *replicas) CancelPromotion(ctx context.Context, req *tarnv1.CancelPromot
 	v := s.State.View()
 	r, err := who.Replica(v, target)
 	if err != nil {
-		return nil, gate.Refused("share_id", "the promotion was cancelled; its target is gone")
+		return nil, gate.Refused(cause.Ended, "share_id", "the promotion was cancelled; its target is gone")
 	}
 	return s.replicaWithObservation(v, who, r), nil
 }
@@ -191,7 +192,7 @@ func nothingToCancel(f *tarnv1.Fencing) error {
 	case f.GetOpId() != "":
 		text += "; the last one is complete: promote the former active replica to go back"
 	}
-	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Message: text}
+	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Reason: cause.Ended, Message: text}
 }
 
 // hostPart returns the host of host@backend#pool.

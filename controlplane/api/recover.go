@@ -18,6 +18,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/recovery"
 	"tarn/controlplane/workflow"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -90,7 +91,7 @@ func (s *replicas) newRecovery(ctx context.Context, req *tarnv1.RecoverSharesReq
 	case r.to.GetOffsite():
 		return nil, gate.Invalid("to_host", "%s is off-site, and cannot take a recovered share", r.to.GetName())
 	case !reported:
-		return nil, gate.Refused("", "host %s has not reported yet: `tarn doctor` there says why", r.to.GetName())
+		return nil, gate.Refused(cause.NotReported, "", "host %s has not reported yet: `tarn doctor` there says why", r.to.GetName())
 	case r.v.CommandVersion() < raftfsm.Version10 || r.to.GetCapabilities()[raftfsm.RecoveryCapability] != "true":
 		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("the method is served when all control-plane nodes and the receiving agent are upgraded"))
 	case req.GetAt() != nil && !raftfsm.KeepsBackups(r.from):
@@ -109,19 +110,19 @@ func (r *recovering) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error
 		question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: &tarnv1.CopiesQuestion{Pool: r.fromPool, At: r.req.GetAt(), Consistent: r.req.GetConsistent()}}}
 		answer, err := r.inquire(ctx, r.v, r.from.GetId(), question, durationpb.New(copiesPatience))
 		if err != nil {
-			return nil, gate.Refused("", "%s does not list its copies: %s; `tarn doctor` there says more", r.from.GetName(), err)
+			return nil, gate.Refused(cause.NotReported, "", "%s does not list its copies: %s; `tarn doctor` there says more", r.from.GetName(), err)
 		}
 		return proto.CloneOf(answer.GetCopies()), nil
 	}
 	seen, ok := r.Soft.Host(r.from.GetId())
 	if !ok || !seen.OrphansTold || !r.from.GetOffsite() || r.req.GetBeside() {
-		return nil, gate.Refused("", "%s has not reported yet, or its agent needs an upgrade", r.from.GetName())
+		return nil, gate.Refused(cause.NotReported, "", "%s has not reported yet, or its agent needs an upgrade", r.from.GetName())
 	}
 	out := &tarnv1.CopiesAnswer{}
 	for rep := range r.v.ReplicasOnHost(r.from.GetId()) {
 		said := r.Soft.FreshReport(rep, time.Now())
 		if said == nil {
-			return nil, gate.Refused("", "%s has not reported all its copies yet", r.from.GetName())
+			return nil, gate.Refused(cause.NotReported, "", "%s has not reported all its copies yet", r.from.GetName())
 		}
 		if said.GetHeadGuid() != 0 {
 			out.Copies = append(out.Copies, &tarnv1.StoredCopy{
@@ -162,7 +163,7 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 		return err
 	}
 	if item.IsBackup() != extraspec.IsBackup(kind.GetExtraSpecs()) {
-		return gate.Refused("", "the recovery needs the name of share type %s, whose %s does not fit; rename it with `tarn share-type set %[1]s --name NEW`", kind.GetName(), extraspec.BackupKey)
+		return gate.Refused(cause.Exists, "", "the recovery needs the name of share type %s, whose %s does not fit; rename it with `tarn share-type set %[1]s --name NEW`", kind.GetName(), extraspec.BackupKey)
 	}
 	own := map[string]string{extraspec.RevertKey: "true"}
 	maps.Copy(own, label.GetExtraSpecs())
@@ -213,7 +214,7 @@ func (s *replicas) CheckRecovery(ctx context.Context, req *tarnv1.CheckRecoveryR
 	}
 	answer, err := s.inquire(ctx, v, h.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Arrival{Arrival: req}}, durationpb.New(copiesPatience))
 	if err != nil {
-		return nil, gate.Refused("host", "cannot tell: %s", err)
+		return nil, gate.Refused(cause.NotReported, "host", "cannot tell: %s", err)
 	}
 	return &tarnv1.CheckRecoveryResponse{Missing: answer.GetArrival().GetMissing()}, nil
 }

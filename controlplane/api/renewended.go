@@ -14,6 +14,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/problem"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -22,7 +23,7 @@ import (
 func (s *joins) RenewEnded(ctx context.Context, req *tarnv1.RenewEndedRequest) (*tarnv1.RenewResponse, error) {
 	ca := s.Authority.CA
 	if ca == nil {
-		return nil, gate.Refused("", "this node has no key of the authority; ask one that has ca.key")
+		return nil, gate.Refused(cause.Misconfigured, "", "this node has no key of the authority; ask one that has ca.key")
 	}
 	who, ended, err := ca.Endorser(req.GetCsr(), req.GetCertificate(), req.GetSignature())
 	if err != nil || who.Role != identity.RoleAgent && who.Role != identity.RoleOffsite || ended.After(time.Now()) {

@@ -13,6 +13,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -53,7 +54,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		return nil, nil, err
 	}
 	if share.GetIsSoftDeleted() {
-		return nil, nil, gate.Refused("share_id", "the share was deleted softly; `tarn share restore %s` brings it back", share.GetId())
+		return nil, nil, gate.Refused(cause.Deleted, "share_id", "the share was deleted softly; `tarn share restore %s` brings it back", share.GetId())
 	}
 	if err := checkSubnet(v, share, req.GetAvailabilityZone()); err != nil {
 		return nil, nil, err
@@ -112,7 +113,7 @@ func nameHeir(v *raftfsm.View, verb *raftv1.CreateReplica) error {
 	case verb.GetReplaces() == "":
 		return nil
 	case old.GetShareId() != verb.GetReplica().GetShareId() || raftfsm.MayBeAway(old):
-		return gate.Refused("replaces", "has to be a replica of this share, and neither an off-site nor a local copy")
+		return gate.Refused(cause.Conflict, "replaces", "has to be a replica of this share, and neither an off-site nor a local copy")
 	}
 	metadata := map[string]string{schedule.ReplacesKey: old.GetId()}
 	maps.Copy(metadata, verb.GetReplica().GetMetadata())
@@ -123,14 +124,18 @@ func nameHeir(v *raftfsm.View, verb *raftv1.CreateReplica) error {
 // activeOf returns the replica that a new one would follow.
 func activeOf(share *tarnv1.Share, siblings []*tarnv1.Replica) (*tarnv1.Replica, error) {
 	if share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
-		return nil, gate.Refused("share_id", "the share has no replication_type; an operator can give it one: tarn share set %s --replication-type readable", share.GetId())
+		return nil, gate.Refused(cause.Unsupported, "share_id", "the share has no replication_type; an operator can give it one: tarn share set %s --replication-type readable", share.GetId())
 	}
+	status := tarnv1.Status_STATUS_REPLICATION_CHANGE
 	for _, r := range siblings {
-		if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && raftfsm.ShownStatus(r) == tarnv1.Status_STATUS_AVAILABLE {
+		if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+			continue
+		}
+		if status = raftfsm.ShownStatus(r); status == tarnv1.Status_STATUS_AVAILABLE {
 			return r, nil
 		}
 	}
-	return nil, gate.Refused("share_id", "the share has no active replica that is available; wait for it, or repair it first")
+	return nil, gate.Refused(cause.OfStatus(status), "share_id", "the share has no active replica that is available; wait for it, or repair it first")
 }
 
 func existingPlacements(siblings []*tarnv1.Replica) []schedule.Existing {
@@ -283,7 +288,7 @@ func checkResetKeepsData(v *raftfsm.View, from, to tarnv1.Status) error {
 	if to != tarnv1.Status_STATUS_ERROR_DELETING || deleting || v.CommandVersion() >= raftfsm.Version8 {
 		return nil
 	}
-	return gate.Refused("status", "cannot be reset to error_deleting: its host would destroy the data; that is for what is being deleted, so delete it instead")
+	return gate.Refused(cause.WouldLoseData, "status", "cannot be reset to error_deleting: its host would destroy the data; that is for what is being deleted, so delete it instead")
 }
 
 // ResetReplicaState implements tarnv1connect.ReplicaServiceHandler.

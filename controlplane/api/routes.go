@@ -22,7 +22,7 @@ func withOtherAPIs(g *gate.Gate, state gate.State, services http.Handler) (http.
 	login := identityv3.New(identityv3.Config{API: services, Guess: g.Guess})
 	shares := manila.New(manila.Config{API: services, Caller: func(r *http.Request) (manila.Caller, error) {
 		who, err := g.Authenticate(r)
-		return manila.Caller{User: who.Identity.ID, Project: who.Project, Operator: who.IsOperator(), AllProjects: g.SeesAllProjects(who)}, err
+		return manila.Caller{User: who.Identity.ID, KeystoneID: who.KeystoneID, Project: who.Project, Operator: who.IsOperator(), AllProjects: g.SeesAllProjects(who)}, err
 	}})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

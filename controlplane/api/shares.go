@@ -14,6 +14,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -98,7 +99,7 @@ func shareOrigin(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareReques
 		return nil, err
 	}
 	if status := v.ExpandSnapshot(snap).GetStatus(); status != tarnv1.Status_STATUS_AVAILABLE {
-		return nil, gate.Refused("snapshot_id", "snapshot is %s, it must be available", status)
+		return nil, gate.Refused(cause.OfStatus(status), "snapshot_id", "snapshot is %s, it must be available", status)
 	}
 	return snap, nil
 }
@@ -128,7 +129,7 @@ func checkTypeLimits(specs extraspec.Specs, req *tarnv1.CreateShareRequest, orig
 	case specs.MaxShareSizeGiB > 0 && size > specs.MaxShareSizeGiB:
 		return gate.Invalid("size_gib", "is %d, the share type allows %d or less", size, specs.MaxShareSizeGiB)
 	case origin != nil && !specs.CreateShareFromSnapshotSupport:
-		return gate.Refused("snapshot_id", "the share type does not have create_share_from_snapshot_support")
+		return gate.Refused(cause.Unsupported, "snapshot_id", "the share type does not have create_share_from_snapshot_support")
 	case origin != nil && size < origin.GetSizeGib():
 		return gate.Invalid("size_gib", "is %d, the snapshot needs %d or more", size, origin.GetSizeGib())
 	}
@@ -315,7 +316,7 @@ func (s *shares) checkRevertKeys(v *raftfsm.View, who gate.Caller, share *tarnv1
 		if who.IsOperator() {
 			next = "put its key into " + seen.GetKeyFile() + " on host " + hostPart(owner.GetHost())
 		}
-		return gate.Refused("id", "share %s is encrypted, and would stay locked after a revert; nothing was changed: %s, and repeat the command", problem.QuotedName(m), next)
+		return gate.Refused(cause.NeedsKey, "id", "share %s is encrypted, and would stay locked after a revert; nothing was changed: %s, and repeat the command", problem.QuotedName(m), next)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -40,7 +41,7 @@ func (s *networks) DeleteShareServer(ctx context.Context, req *tarnv1.GetRequest
 	if err != nil {
 		return nil, err
 	}
-	return nil, gate.Refused("id", "the share server is in use, and goes by itself with its last replica: `tarn share-server show %s` lists them", server.GetId())
+	return nil, gate.Refused(cause.InUse, "id", "the share server is in use, and goes by itself with its last replica: `tarn share-server show %s` lists them", server.GetId())
 }
 
 // shareServers returns all share servers by id. They are not stored, but derived from the replicas.

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -110,7 +111,7 @@ func checkSpecs(t *tarnv1.ShareType) error {
 func (s *shareTypes) AddProjectAccess(ctx context.Context, req *tarnv1.ProjectAccessRequest) (*tarnv1.ShareType, error) {
 	return s.edit(ctx, req.GetId(), 0, func(t *tarnv1.ShareType) error {
 		if t.GetIsPublic() {
-			return gate.Refused("id", "the share type is public, every project has access")
+			return gate.Refused(cause.Conflict, "id", "the share type is public, every project has access")
 		}
 		if !slices.Contains(t.GetProjectAccess(), req.GetProjectId()) {
 			t.ProjectAccess = append(t.ProjectAccess, req.GetProjectId())

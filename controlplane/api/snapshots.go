@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -39,7 +40,7 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 			return nil, err
 		}
 		if !share.GetSnapshotSupport() {
-			return nil, gate.Refused("share_id", "the share has no snapshot_support; an operator can give it that: tarn share set %s --spec snapshot_support=true", cmp.Or(share.GetGroupId(), share.GetId()))
+			return nil, gate.Refused(cause.Unsupported, "share_id", "the share has no snapshot_support; an operator can give it that: tarn share set %s --spec snapshot_support=true", cmp.Or(share.GetGroupId(), share.GetId()))
 		}
 		if err := checkGroupSnapshot(v, share); err != nil {
 			return nil, err

@@ -5,6 +5,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -40,7 +41,7 @@ func (p *specsPlan) keepFixed(old, next map[string]string) {
 func (p *specsPlan) preview(v *raftfsm.View, share *tarnv1.Share, specs map[string]string, own []string) (*tarnv1.Share, error) {
 	for key, why := range fixedSpecs() {
 		if extraspec.Truth(share.GetExtraSpecs()[key]) != extraspec.Truth(specs[key]) {
-			return nil, gate.Refused("extra_specs."+key, "%s", why)
+			return nil, gate.Refused(cause.NoPlace, "extra_specs."+key, "%s", why)
 		}
 	}
 	if _, err := applySpecs(p.verb.GetPromise(), specs, own); err != nil {
@@ -56,7 +57,7 @@ func (p *specsPlan) preview(v *raftfsm.View, share *tarnv1.Share, specs map[stri
 	// Every replica's pool must support the new replication type.
 	for _, r := range v.ReplicasOfShare(share.GetId()) {
 		if reason := unmetBy(v, share, r, &schedule.Request{ReplicationType: next.GetReplicationType()}); reason != "" {
-			return nil, gate.Refused("extra_specs.replication_type", "replica %s: %s", r.GetId(), reason)
+			return nil, gate.Refused(cause.NoPlace, "extra_specs.replication_type", "replica %s: %s", r.GetId(), reason)
 		}
 	}
 	return next, nil

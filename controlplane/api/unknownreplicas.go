@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/cause"
 	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -87,7 +88,7 @@ func (s *replicas) findOrphan(v *raftfsm.View, replicaID string) (*tarnv1.Unknow
 // is about to record them and wait for an operator's decision.
 func checkNotNewer(v *raftfsm.View, shareID string, epoch uint64) error {
 	if share, ok := v.Share(shareID); ok && epoch > share.GetFencing().GetEpoch() {
-		return gate.Refused("replica_id", "its data are newer than what the state knows of share %s: `tarn share show %s` says what has to be decided first", shareID, shareID)
+		return gate.Refused(cause.NeedsDecision, "replica_id", "its data are newer than what the state knows of share %s: `tarn share show %s` says what has to be decided first", shareID, shareID)
 	}
 	return nil
 }
@@ -106,10 +107,10 @@ func (s *replicas) findAdoptable(v *raftfsm.View, replicaID string) (*tarnv1.Unk
 		return nil, err
 	}
 	if _, ok := v.Share(u.GetShareId()); !ok && !u.GetPrimary() {
-		return nil, gate.Refused("replica_id", "its share %s does not exist any more, or is another cluster's: `tarn recover %s --from %s` brings the data back",
+		return nil, gate.Refused(cause.NotFound, "replica_id", "its share %s does not exist any more, or is another cluster's: `tarn recover %s --from %s` brings the data back",
 			u.GetShareId(), display.ShellWord(u.GetDataset()), hostPart(withHostName(v, u).GetHost()))
 	} else if !ok {
-		return nil, gate.Refused("replica_id", "its share %s does not exist any more: purge the data, or adopt them as a new share: rename dataset %s on its host, remove its tarn: properties, and `tarn share manage` it",
+		return nil, gate.Refused(cause.NotFound, "replica_id", "its share %s does not exist any more: purge the data, or adopt them as a new share: rename dataset %s on its host, remove its tarn: properties, and `tarn share manage` it",
 			u.GetShareId(), u.GetDataset())
 	}
 	return u, nil
@@ -125,7 +126,7 @@ func findUndecided(v *raftfsm.View, replicaID string) (*tarnv1.Share, *tarnv1.Un
 			}
 		}
 	}
-	return nil, nil, gate.Refused("replica_id", "no share waits for a decision about replica %s: tarn replica unknown list shows which there are", replicaID)
+	return nil, nil, gate.Refused(cause.Conflict, "replica_id", "no share waits for a decision about replica %s: tarn replica unknown list shows which there are", replicaID)
 }
 
 // AdoptUnknownReplica implements tarnv1connect.ReplicaServiceHandler.
@@ -172,7 +173,7 @@ func (s *replicas) PurgeUnknownReplica(ctx context.Context, req *tarnv1.PurgeUnk
 	who := gate.From(ctx)
 	order, err := record[*tarnv1.PurgeOrder](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if v.CommandVersion() < raftfsm.Version7 {
-			return nil, gate.Refused("replica_id", "not all nodes of the control plane can keep such an order yet: upgrade them first")
+			return nil, gate.Refused(cause.NeedsUpgrade, "replica_id", "not all nodes of the control plane can keep such an order yet: upgrade them first")
 		}
 		order, stands := v.Removal(req.GetReplicaId())
 		if !stands {

@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identity"
+	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -20,7 +21,7 @@ const defaultUserLife = 30 * 24 * time.Hour
 // hash, never the token.
 func (s *operators) CreateUser(ctx context.Context, req *tarnv1.CreateUserRequest) (*tarnv1.CreateUserResponse, error) {
 	if s.Authority.CAHash == "" {
-		return nil, gate.Refused("", "this node does not know its authority; ask another")
+		return nil, gate.Refused(cause.Misconfigured, "", "this node does not know its authority; ask another")
 	}
 	life := cmp.Or(req.GetTtl().AsDuration(), defaultUserLife)
 	token, err := identity.NewUserToken(s.ClusterID, s.Authority.CAHash)
@@ -54,6 +55,7 @@ func (s *operators) ListUsers(ctx context.Context, req *tarnv1.ListUsersRequest)
 			out.Users = append(out.Users, u)
 		}
 	}
+	out.Users, out.NextPageToken = pageOrAll(out.Users, req.GetLimit(), req.GetPageToken(), func(u *tarnv1.User) gate.Cursor { return gate.Cursor{ID: u.GetId()} })
 	return out, nil
 }
 
@@ -69,7 +71,7 @@ func (s *operators) RevokeUser(ctx context.Context, req *tarnv1.RevokeUserReques
 			return nil, gate.NotFound("user", id)
 		}
 		if id == who.Identity.ID {
-			return nil, gate.Refused("user", "is your own; another operator has to revoke it")
+			return nil, gate.Refused(cause.Forbidden, "user", "is your own; another operator has to revoke it")
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RevokeUser{RevokeUser: &raftv1.RevokeUser{
 			Id: id, Reason: req.GetReason(), By: who.Actor(),

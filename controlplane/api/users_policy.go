@@ -15,6 +15,8 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/controlplane/policy"
 	"tarn/controlplane/problem"
+	"tarn/internal/cause"
+	"tarn/internal/keystoneid"
 	"tarn/internal/nearest"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -46,13 +48,15 @@ func unknownUser(v *raftfsm.View, ref string) error {
 }
 
 // quotaUserID resolves ref to the id under which quotas count a user's resources. ref is a user's
-// name, or any UUID, since the cluster does not record the ids of certificates. Only operators can
+// name, an id of Keystone, or any UUID, since the cluster does not record the ids of certificates. Only operators can
 // resolve the names of other projects' users.
 func quotaUserID(v *raftfsm.View, who gate.Caller, ref string) (string, error) {
 	if ref == "" || gate.IsUUID(ref) {
 		return ref, nil
 	}
-	if u, ok := v.UserNamed(ref); !who.IsOperator() && (!ok || !who.MayWrite(u.GetProjectId())) {
+	if u, ok := v.UserNamed(ref); !ok && keystoneid.Is(ref) {
+		return keystoneid.Stored(ref), nil
+	} else if !who.IsOperator() && (!ok || !who.MayWrite(u.GetProjectId())) {
 		return "", gate.NotFound("user", ref)
 	}
 	u, err := findUser(v, ref)
@@ -62,7 +66,7 @@ func quotaUserID(v *raftfsm.View, who gate.Caller, ref string) (string, error) {
 // RenewUser implements tarnv1connect.OperatorServiceHandler.
 func (s *operators) RenewUser(ctx context.Context, req *tarnv1.RenewUserRequest) (*tarnv1.CreateUserResponse, error) {
 	if s.Authority.CAHash == "" {
-		return nil, gate.Refused("", "this node does not know its authority; ask another")
+		return nil, gate.Refused(cause.Misconfigured, "", "this node does not know its authority; ask another")
 	}
 	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
@@ -72,13 +76,16 @@ func (s *operators) RenewUser(ctx context.Context, req *tarnv1.RenewUserRequest)
 	if err != nil {
 		return nil, err
 	}
-	life := cmp.Or(req.GetTtl().AsDuration(), lifeOf(old))
+	next := &tarnv1.User{Id: old.GetId(), ExpiresAt: timestamppb.New(time.Now().Add(cmp.Or(req.GetTtl().AsDuration(), lifeOf(old))))}
+	if overlap := req.GetOverlap().AsDuration(); overlap > 0 {
+		next.FormerTokenEndsAt = timestamppb.New(time.Now().Add(overlap))
+	}
 	token, err := identity.NewUserToken(s.ClusterID, s.Authority.CAHash)
 	if err != nil {
 		return nil, err
 	}
 	u, err := record[*tarnv1.User](s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_PutUser{PutUser: &raftv1.PutUser{
-		Renew: true, User: &tarnv1.User{Id: old.GetId(), ExpiresAt: timestamppb.New(time.Now().Add(life))}, TokenHash: token.Hash(),
+		Renew: true, User: next, TokenHash: token.Hash(),
 	}}}))
 	if err != nil {
 		return nil, err
@@ -134,16 +141,22 @@ func (s *operators) TestPolicy(ctx context.Context, req *tarnv1.TestPolicyReques
 // role.
 func subjectOf(v *raftfsm.View, req *tarnv1.TestPolicyRequest) (policy.Subject, error) {
 	role, id, _ := strings.Cut(req.GetWho(), "/")
+	if keystoneid.Is(id) {
+		id = keystoneid.Stored(id)
+	}
 	switch role {
 	case policy.RoleReader, policy.RoleMember, policy.RoleOperator:
 		return policy.Subject{Role: role, User: id, Project: req.GetProjectId()}, nil
 	}
 	u, err := findUser(v, req.GetWho())
+	if err != nil && keystoneid.Is(role) {
+		err = gate.Refused(cause.Unsupported, "who", "only Keystone knows the role of its user; name it, as in member/%s", role)
+	}
 	if err != nil {
 		return policy.Subject{}, err
 	}
 	if u.GetRevokedAt() != nil {
-		return policy.Subject{}, gate.Refused("who", "user %s was revoked and may do nothing", u.GetName())
+		return policy.Subject{}, gate.Refused(cause.Ended, "who", "user %s was revoked and may do nothing", u.GetName())
 	}
 	s := policy.Subject{Role: u.GetRole(), User: u.GetId(), Name: u.GetName(), Project: u.GetProjectId()}
 	if u.GetFormerName() {

@@ -249,6 +249,9 @@ func (f *facts) wantedSnapshots(r *tarnv1.Replica) (keep, remove []*tarnv1.Wante
 			keep = append(keep, w)
 		}
 	}
+	for _, s := range raftfsm.DeletionsToCatchUp(r) {
+		remove = append(remove, &tarnv1.WantedSnapshot{SnapshotId: s.GetId(), ManagedFrom: s.GetFormerName(), Release: s.GetFormerName() != ""})
+	}
 	if raftfsm.Mirrored(f.share) {
 		keep = f.ownSnapshots(r, keep)
 	}

@@ -29,9 +29,6 @@ func (f *facts) fillOffsite(a *tarnv1.Assignment, r *tarnv1.Replica) {
 			a.Snapshots = append(a.Snapshots, &tarnv1.WantedSnapshot{SnapshotId: s.GetId(), Guid: s.GetGuid(), ManagedFrom: s.GetManagedFrom()})
 		}
 	}
-	for _, s := range own.GetDeletedSnapshots() {
-		a.RemovedSnapshots = append(a.RemovedSnapshots, &tarnv1.WantedSnapshot{SnapshotId: s.GetId(), ManagedFrom: s.GetFormerName(), Release: s.GetFormerName() != ""})
-	}
 	if owner, _ := f.view.Replica(f.share.GetFencing().GetOwnerReplicaId()); raftfsm.IsOffsite(r) && !raftfsm.Unsettled(f.share) && owner.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		a.Label = Label(f.view, f.share)
 	}

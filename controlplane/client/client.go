@@ -10,9 +10,11 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	"connectrpc.com/connect"
 
@@ -39,6 +41,8 @@ const (
 	// WarningHeader carries a warning about a successful request, as a quoted Go string. It is
 	// repeated for each warning.
 	WarningHeader = "Tarn-Warning"
+	// UnknownFieldsHeader names the JSON fields that OperatorService has ignored, as one quoted Go string.
+	UnknownFieldsHeader = "Tarn-Unknown-Fields"
 	// RetryAfterHeader is set on a temporary error. It is the time to wait before a retry, in whole
 	// seconds.
 	RetryAfterHeader = "Retry-After"
@@ -106,6 +110,9 @@ func (c *Config) check() error {
 			return fmt.Errorf("control-plane address %q: %w", a, err)
 		}
 	}
+	if strings.ContainsFunc(strings.TrimSpace(c.Token), unicode.IsControl) {
+		return errors.New("the token has several lines, or control characters")
+	}
 	if c.TLS == nil {
 		return errors.New("client needs a TLS configuration: there is no mode without")
 	}
@@ -116,6 +123,7 @@ func (c *Config) check() error {
 }
 
 func (c *Config) defaults() {
+	c.Token = strings.TrimSpace(strings.TrimPrefix(c.Token, "\ufeff"))
 	c.Attempt = cmp.Or(c.Attempt, defaultAttempt)
 	c.Patience = cmp.Or(c.Patience, defaultPatience)
 	if c.Logger == nil {

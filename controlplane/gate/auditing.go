@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/audit"
+	"tarn/internal/cause"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
 
@@ -64,7 +65,7 @@ func (a auditing) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		if err := a.auditor.Intend(e); err != nil {
 			a.logger.ErrorContext(ctx, "the audit file cannot be written, a destructive call was refused", "procedure", procedure, "err", err)
-			return nil, Refused("", "the audit file of this node cannot be written, and without it no destructive call is taken: its log says why")
+			return nil, Refused(cause.Misconfigured, "", "the audit file of this node cannot be written, and without it no destructive call is taken: its log says why")
 		}
 		return next(ctx, req)
 	}

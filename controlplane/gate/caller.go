@@ -34,6 +34,8 @@ type Caller struct {
 	// Name is the user's name if the caller has a token of the cluster or of Keystone. It is empty for
 	// a certificate.
 	Name string
+	// KeystoneID is the user id as Keystone spells it, if the token is one of Keystone.
+	KeystoneID string
 	// Certificate is nil for a caller with a token.
 	Certificate *x509.Certificate
 	// Ends is the expiry time of the user's token; zero for a certificate.

@@ -158,6 +158,6 @@ func NotFound(kind, id string) error {
 }
 
 // Refused returns the error for a request that the present state does not allow.
-func Refused(field, format string, args ...any) error {
-	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Field: field, Message: fmt.Sprintf(format, args...)}
+func Refused(reason tarnv1.RefusalReason, field, format string, args ...any) error {
+	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Reason: reason, Field: field, Message: fmt.Sprintf(format, args...)}
 }

@@ -111,6 +111,7 @@ func (g *Gate) Interceptors(admitted connect.Interceptor) connect.HandlerOption 
 		recovering{},
 		limiting{limits: newLimits(g.Limit)},
 		authorize{table: g.table, policies: g.Policies},
+		connect.UnaryInterceptorFunc(g.nameUnknownFields),
 		admitted,
 		newReportQueue(),
 		validating{rules: newRules()},

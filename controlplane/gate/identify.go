@@ -65,7 +65,7 @@ func (i *identify) serveLocally(w http.ResponseWriter, r *http.Request, who Call
 	case err != nil:
 		i.refuse(w, r, Caller{Grant: anonymous, remote: who.remote, via: who.via}, notIdentified(err))
 	case who.Grant == anonymous && m.machines&anonymous == 0:
-		i.refuse(w, r, who, connect.NewError(connect.CodeUnauthenticated, errors.New("a client certificate of this cluster is required")))
+		i.refuse(w, r, who, connect.NewError(connect.CodeUnauthenticated, errors.New("a user token or a client certificate of this cluster is required")))
 	case !known && !strings.HasPrefix(r.URL.Path, reflectionPath):
 		refuseUnread(w, r, connect.NewError(connect.CodeUnimplemented, fmt.Errorf("there is no method %s", r.URL.Path)))
 	case !known && who.Grant != Operator:
@@ -162,7 +162,7 @@ func refuseUnread(w http.ResponseWriter, r *http.Request, refusal *connect.Error
 	writer := connect.NewErrorWriter()
 	if writer.IsSupported(r) {
 		// Write fails only if the connection is broken, and then the client cannot be told.
-		_ = writer.Write(w, r, refusal)
+		_ = writer.Write(w, r, withReason(refusal))
 		return
 	}
 	status := http.StatusForbidden

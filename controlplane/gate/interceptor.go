@@ -81,7 +81,7 @@ func (l logging) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if err != nil {
 			refusal := ToConnect(err, who.RequestID)
 			l.deny(ctx, who, req.Spec().Procedure, refusal)
-			return nil, refusal
+			return nil, withReason(refusal)
 		}
 		res.Header().Set(requestIDHeader, who.RequestID)
 		return res, nil

@@ -28,6 +28,9 @@ type Keystone interface {
 // errUnverified means that a token could not be validated because Keystone did not answer.
 var errUnverified = errors.New("Keystone does not answer, and nobody else knows this token: try again")
 
+// slowKeystone is the time of a failed lookup above which it is not repeated at once.
+const slowKeystone = 5 * time.Second
+
 // maxCachedTokens is the size limit of a tokenCache.
 const maxCachedTokens = 16_384
 
@@ -69,7 +72,7 @@ func (t *tokenCache) person(ctx context.Context, token, remote string) (keystone
 	answer := t.asking.DoChan(string(key[:]), func() (any, error) {
 		// Other callers may be waiting for this lookup, so this caller must not cancel it.
 		a := t.ask(context.WithoutCancel(ctx), token)
-		if !errors.Is(a.err, errUnverified) {
+		if !a.until.IsZero() {
 			t.remember(key, a)
 		}
 		return a, nil
@@ -92,6 +95,9 @@ func (t *tokenCache) ask(ctx context.Context, token string) cachedAnswer {
 	if err != nil && !errors.Is(err, keystone.ErrToken) {
 		if !t.silent.Swap(true) {
 			t.logger.Warn("Keystone does not say whose a token is; until it does, people with its tokens are refused", "err", err)
+		}
+		if took := time.Since(asked); took > slowKeystone { // one request looks a token up several times
+			return cachedAnswer{err: errUnverified, until: time.Now().Add(took)}
 		}
 		return cachedAnswer{err: errUnverified}
 	}
@@ -144,7 +150,7 @@ func (i *identify) byKeystone(ctx context.Context, v *raftfsm.View, who Caller, 
 		return who, errRevoked
 	}
 	// User names in policy rules refer to the cluster's own users, never to Keystone's.
-	who.Name, who.formerName, who.Ends = p.Name, true, p.Ends
+	who.Name, who.formerName, who.Ends, who.KeystoneID = p.Name, true, p.Ends, p.KeystoneID
 	who.Identity = identity.Identity{ID: p.ID, Project: p.Project}
 	return who.inRole(p.Role)
 }

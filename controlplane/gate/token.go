@@ -5,10 +5,11 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"time"
+
 	"tarn/controlplane/identity"
 	"tarn/controlplane/policy"
 	"tarn/raftfsm"
-	"time"
 )
 
 const (
@@ -29,8 +30,8 @@ func (i *identify) byToken(ctx context.Context, v *raftfsm.View, who Caller, hea
 	if text == "" {
 		return who, nil
 	}
-	secret, ok := strings.CutPrefix(text, bearer)
-	if !ok || len(header.Values(authorizationHeader)) != 1 {
+	scheme, secret, _ := strings.Cut(text, " ")
+	if secret = strings.TrimSpace(secret); !strings.EqualFold(scheme+" ", bearer) || len(header.Values(authorizationHeader)) != 1 {
 		return who, errUserToken
 	}
 	token, err := identity.ParseUserToken(secret)

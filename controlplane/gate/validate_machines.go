@@ -161,14 +161,14 @@ func (c *checker) hostName(field, v string) {
 
 // addOperatorRules adds the rules for requests about hosts, Raft membership, users and joining.
 func addOperatorRules(r rules) {
-	on(r, func(*checker, *tarnv1.ListHostsRequest) {})
+	on(r, func(c *checker, m *tarnv1.ListHostsRequest) { c.page(m.GetLimit(), m.GetPageToken()) })
 	on(r, func(c *checker, m *tarnv1.DisableHostRequest) {
 		c.name("id", m.GetId())
 		c.required("reason", m.GetReason())
 	})
 	on(r, func(c *checker, m *tarnv1.PreviewFailoverRequest) { c.hostOrZone("id", m.GetId(), m.GetZone()) })
 	on(r, func(*checker, *tarnv1.ListZonesRequest) {})
-	on(r, func(*checker, *tarnv1.ListPoolsRequest) {})
+	on(r, func(c *checker, m *tarnv1.ListPoolsRequest) { c.page(m.GetLimit(), m.GetPageToken()) })
 	on(r, func(*checker, *tarnv1.ListAvailabilityZonesRequest) {})
 	on(r, func(*checker, *tarnv1.GetStatusRequest) {})
 	on(r, func(*checker, *tarnv1.ListRaftServersRequest) {})
@@ -183,6 +183,7 @@ func addOperatorRules(r rules) {
 	on(r, (*checker).newUser)
 	on(r, func(c *checker, m *tarnv1.RenewUserRequest) {
 		c.name("user", m.GetUser())
+		c.span("overlap", m.GetOverlap(), 0, longestUserLife)
 		c.span("ttl", m.GetTtl(), shortestLife, longestUserLife)
 	})
 	on(r, func(*checker, *tarnv1.ListJoinTokensRequest) {})
@@ -195,7 +196,7 @@ func addOperatorRules(r rules) {
 			c.fail("policy", "%v", err)
 		}
 	})
-	on(r, func(*checker, *tarnv1.ListUsersRequest) {})
+	on(r, func(c *checker, m *tarnv1.ListUsersRequest) { c.page(m.GetLimit(), m.GetPageToken()) })
 	on(r, func(c *checker, m *tarnv1.RevokeUserRequest) {
 		c.required("user", m.GetUser())
 		c.required("reason", m.GetReason())

@@ -22,7 +22,7 @@ const (
 	renewRetry = 10 * time.Second
 )
 
-// RenewerConfig configures a Renewer. All fields are required.
+// RenewerConfig configures a Renewer. All fields but AtOnce are required.
 type RenewerConfig struct {
 	// Dir holds the files that Material reads.
 	Dir      string
@@ -32,6 +32,8 @@ type RenewerConfig struct {
 	// result of CA.Extended.
 	Sign   func(ctx context.Context, csr []byte) (certPEM []byte, err error)
 	Logger *slog.Logger
+	// AtOnce makes the first renewal due at the start.
+	AtOnce bool
 }
 
 // Renewer replaces a node's certificate after two thirds of its lifetime. The node's Material reloads
@@ -56,7 +58,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		wait := min(time.Until(r.cfg.Material.RenewAt()), renewCheck)
 		// Peers reject a certificate that is not valid yet, as after the clock was set back.
-		if wait <= 0 || r.cfg.Material.notYetValid(time.Now()) {
+		if wait <= 0 || r.cfg.AtOnce || r.cfg.Material.notYetValid(time.Now()) {
 			wait = r.attempt(ctx)
 		}
 		_ = loop.Sleep(ctx, wait)
@@ -69,6 +71,7 @@ func (r *Renewer) attempt(ctx context.Context) time.Duration {
 	err := r.renew(ctx)
 	ends := r.cfg.Material.NotAfter()
 	if err == nil {
+		r.cfg.AtOnce = false
 		r.cfg.Logger.Info("certificate renewed", "ends", ends)
 		// If the authority is about to expire, the new certificate is due at once. Avoid a busy loop.
 		if time.Until(r.cfg.Material.RenewAt()) > 0 && !r.cfg.Material.notYetValid(time.Now()) {

@@ -14,10 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/gophercloud/gophercloud/v2"
 	"github.com/gophercloud/gophercloud/v2/openstack"
 	"github.com/gophercloud/gophercloud/v2/openstack/identity/v3/tokens"
+
+	"tarn/internal/keystoneid"
 )
 
 const (
@@ -33,11 +34,12 @@ var ErrToken = errors.New("token of Keystone refused")
 
 // Person is the owner of a Keystone token.
 type Person struct {
-	ID      string // UUID
-	Name    string
-	Project string // Keystone's project id
-	Role    string // reader, member or operator
-	Ends    time.Time
+	ID         string // UUID
+	KeystoneID string
+	Name       string
+	Project    string // Keystone's project id
+	Role       string // reader, member or operator
+	Ends       time.Time
 }
 
 // Client validates tokens with a Keystone server. It is safe for concurrent use.
@@ -123,7 +125,7 @@ func (c *Client) Person(ctx context.Context, token string) (Person, error) {
 		return Person{}, fmt.Errorf("%w: it is for no project", ErrToken)
 	}
 	// The name must not be empty, or the caller would be mistaken for a certificate holder.
-	p := Person{ID: personID(t.User.ID), Name: cmp.Or(t.User.Name, t.User.ID), Project: t.Project.ID, Role: c.role(t.Roles), Ends: t.Ends}
+	p := Person{ID: keystoneid.Stored(t.User.ID), KeystoneID: t.User.ID, Name: cmp.Or(t.User.Name, t.User.ID), Project: t.Project.ID, Role: c.role(t.Roles), Ends: t.Ends}
 	if p.Role == "" {
 		return Person{}, fmt.Errorf("%w: none of its roles is one of %s", ErrToken,
 			strings.Join(slices.Concat(c.cfg.Readers, c.cfg.Members, c.cfg.Operators), ", "))
@@ -155,11 +157,10 @@ func (c *Client) role(has []tokens.Role) string {
 	return ""
 }
 
-// personID converts Keystone's user id to a UUID. The longer ids of users from a directory (LDAP) are
-// hashed.
-func personID(id string) string {
-	if u, err := uuid.Parse(id); err == nil {
-		return u.String()
+// Check returns an error if the client cannot validate tokens. It tries its own.
+func (c *Client) Check(ctx context.Context) error {
+	if _, err := c.Person(ctx, cmp.Or(c.provider.Token(), "none")); !errors.Is(err, ErrToken) {
+		return err
 	}
-	return uuid.NewSHA1(uuid.NameSpaceOID, []byte("keystone user "+id)).String()
+	return nil
 }

@@ -27,7 +27,7 @@ var lockActions = enumNames(tarnv1.LockAction_name, "LOCK_ACTION_")
 
 var lockDetail = view[lock]{
 	{name: "id", of: func(_ *call, l lock) any { return l.GetId() }},
-	{name: "user_id", of: func(_ *call, l lock) any { return l.GetUserId() }},
+	{name: "user_id", of: func(c *call, l lock) any { return c.userID(l.GetUserId()) }},
 	{name: "project_id", of: func(_ *call, l lock) any { return l.GetProjectId() }},
 	{name: "lock_context", of: func(_ *call, l lock) any {
 		if l.GetByOperator() {
@@ -67,9 +67,9 @@ func listLocks(ctx context.Context, c *call) (reply, error) {
 	if found.less, err = lockDetail.order(c); err != nil {
 		return reply{}, err
 	}
-	excluded := lockDetail.excludes(c, "id", "user_id", "project_id", "lock_context", "resource_type", "resource_id", "resource_action", "lock_reason")
+	excluded := lockDetail.excludes(c, "id", "project_id", "lock_context", "resource_type", "resource_id", "resource_action", "lock_reason")
 	found.keep = func(l lock) bool {
-		return !excluded(l) && strings.Contains(l.GetLockReason(), q.text("lock_reason~")) && within(l.GetCreatedAt().AsTime(), from, until)
+		return !excluded(l) && q.isUser(l.GetUserId()) && strings.Contains(l.GetLockReason(), q.text("lock_reason~")) && within(l.GetCreatedAt().AsTime(), from, until)
 	}
 	return lockDetail.list(c, "resource_locks", "resource_locks_links", found)
 }

@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"tarn/internal/keystoneid"
 )
 
 // query reads the filters and the sort order of a list request.
@@ -75,7 +77,20 @@ func (q *query) shareFilter() func(share) bool {
 func (q *query) is(key, value string) bool { return q.text(key) == "" || q.text(key) == value }
 
 func (q *query) ownedBy(project, user string) bool {
-	return q.is("project_id", project) && q.is("user_id", user)
+	return q.is("project_id", project) && q.isUser(user)
+}
+
+// isUser is like is for the filter user_id, in Keystone's spelling or the stored one.
+func (q *query) isUser(stored string) bool {
+	return q.is("user_id", stored) || keystoneid.Stored(q.text("user_id")) == stored
+}
+
+// userID returns a stored user id in the spelling of the service that the caller has logged in at.
+func (c *call) userID(stored string) string {
+	if c.who.KeystoneID == "" {
+		return stored
+	}
+	return keystoneid.Spelled(stored, c.who.KeystoneID, c.query.Get("user_id"))
 }
 
 func (q *query) exportedAt(all []export) bool {

@@ -23,6 +23,8 @@ const (
 type Caller struct {
 	// User and Project are ids.
 	User, Project string
+	// KeystoneID is User as Keystone spells it, if the caller has a token of Keystone.
+	KeystoneID string
 	// Operator is set for operators, who also see the fields that name hosts.
 	Operator bool
 	// AllProjects is set if the caller may list the records of all projects.

@@ -74,7 +74,7 @@ var shareDetail = view[share]{
 	{name: "access_rules_status", span: since(28), of: func(_ *call, s share) any { return rulesStatuses[s.GetAccessRulesStatus()] }},
 	{name: "replication_type", span: since(11), of: func(_ *call, s share) any { return replicationTypes[s.GetReplicationType()] }},
 	{name: "has_replicas", span: since(11), of: func(_ *call, s share) any { return s.GetHasReplicas() }},
-	{name: "user_id", span: since(16), of: func(_ *call, s share) any { return orNull(s.GetUserId()) }},
+	{name: "user_id", span: since(16), of: func(c *call, s share) any { return orNull(c.userID(s.GetUserId())) }},
 	{name: "create_share_from_snapshot_support", span: since(24), of: func(_ *call, s share) any { return s.GetCreateShareFromSnapshotSupport() }},
 	{name: "revert_to_snapshot_support", span: since(27), of: func(_ *call, s share) any { return s.GetRevertToSnapshotSupport() }},
 	{name: "share_group_id", span: since(31), of: nothing[share]},

@@ -48,7 +48,7 @@ var snapshotDetail = view[snapshot]{
 	{name: "share_proto", of: func(_ *call, s snapshot) any { return s.GetShareProto() }},
 	{name: "links", of: func(c *call, s snapshot) any { return c.links("snapshots", s.GetId()) }},
 	{name: "provider_location", span: since(12), admin: true, of: func(_ *call, s snapshot) any { return orNull(s.GetProviderLocation()) }},
-	{name: "user_id", span: since(17), of: func(_ *call, s snapshot) any { return orNull(s.GetUserId()) }},
+	{name: "user_id", span: since(17), of: func(c *call, s snapshot) any { return orNull(c.userID(s.GetUserId())) }},
 	{name: "project_id", span: since(17), of: func(_ *call, s snapshot) any { return s.GetProjectId() }},
 	{name: "metadata", span: since(73), of: func(_ *call, s snapshot) any { return s.GetMetadata() }},
 }

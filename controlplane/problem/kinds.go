@@ -72,6 +72,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_POOL_ERRORS, warning, AnyAlert, "Damaged data"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_WRITES_NOT_DURABLE, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SYSTEM_DISK_LOW, warning, AnyAlert, "Full system disk"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_KEYSTONE_UNREACHABLE, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SCRUB_OVERDUE, warning, AnyAlert, "Overdue scrub"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_BACKUP_OVERDUE, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_AUTHORITY_ENDS, warning, AnyAlert, "TarnCertificateEnds"},

@@ -57,20 +57,24 @@ func UnknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
 	return all
 }
 
-// checkTokens finds the user tokens that expire soon. Operators see all of them, others only their
+// checkTokens finds the user tokens that expire soon, or have just expired. Operators see all of them, others only their
 // own.
 func (t *tally) checkTokens() {
 	for u := range t.View.Users() {
 		end := u.GetExpiresAt().AsTime()
 		life, left := cmp.Or(u.GetTtl().AsDuration(), end.Sub(u.GetCreatedAt().AsTime())), end.Sub(t.now)
 		warning := min(TokenWarning, life/4)
-		if u.GetRevokedAt() != nil || life < TokenWarning || left <= 0 || left > warning || !t.Who.IsOperator() && u.GetId() != t.Who.Identity.ID {
+		if u.GetRevokedAt() != nil || life < TokenWarning || left <= -warning || left > warning || !t.Who.IsOperator() && u.GetId() != t.Who.Identity.ID {
 			continue
 		}
 		f := finding{
 			kind: tarnv1.ProblemKind_PROBLEM_KIND_TOKEN_ENDS, since: timestampOrNil(end.Add(-warning)), command: "tarn user renew " + u.GetId(),
 			about: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_USER, Id: u.GetId(), Name: u.GetName(), ProjectId: u.GetProjectId()},
 		}
-		t.addProblem(f, "the token of user %s ends at %s: programs that use it will be refused. Run `%s` to make a new one.", u.GetName(), end.Format(time.RFC3339), f.command)
+		if left <= 0 {
+			t.addProblem(f, "the token of user %s ended at %s: programs that use it are refused. Run `%s`, or revoke the user.", u.GetName(), end.Format(time.RFC3339), f.command)
+			continue
+		}
+		t.addProblem(f, "the token of user %s ends at %s: programs that use it will be refused. Run `%s` to make a new one; --overlap keeps the old one meanwhile.", u.GetName(), end.Format(time.RFC3339), f.command)
 	}
 }

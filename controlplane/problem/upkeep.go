@@ -17,6 +17,7 @@ type NodeUpkeep struct {
 	AuthorityEnds *timestamppb.Timestamp
 	Backup        *tarnv1.OverdueBackup
 	Disk          *tarnv1.DiskTrouble
+	KeystoneError string
 }
 
 // The authority's end is a warning from authorityWarning before it, and critical from authorityAlarm.
@@ -36,6 +37,10 @@ func (t *tally) checkNodesUpkeep() {
 				n.Address, n.AuthorityEnds.AsTime().Format(time.DateOnly))
 		}
 		t.checkDisk(n.Disk, aboutNode(n.ID, n.Address), "the node at "+n.Address)
+		if n.KeystoneError != "" {
+			f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_KEYSTONE_UNREACHABLE, about: aboutNode(n.ID, n.Address), command: "journalctl -u tarn-controlplane"}
+			t.addProblem(f, "the node at %s refuses the users of Keystone: %s. Start Keystone, or correct [keystone] in controlplane.toml; `%s` there has the refusals.", n.Address, n.KeystoneError, f.command)
+		}
 		if n.Backup != nil {
 			f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_BACKUP_OVERDUE, about: aboutNode(n.ID, n.Address), since: n.Backup.GetSince(), command: "systemctl start tarn-backup"}
 			t.addProblem(f, "the node at %s has saved no control-plane backup since %s: its timer fails, or is off. Run `%s` there; `journalctl -u tarn-backup` has the cause.",

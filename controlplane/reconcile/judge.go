@@ -7,6 +7,7 @@ import (
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/observe"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -94,15 +95,32 @@ func NewJudge(policy Policy, view *raftfsm.View, observed *observe.Snapshot) Jud
 
 // Refusal returns why the hosts' reports forbid the promotion of a replica, or "". The state machine refuses the flaws
 // that it can see itself. Only the text for an operator names hosts and files.
-func (j Judge) Refusal(share *tarnv1.Share, target *tarnv1.Replica, force, operator bool) string {
+func (j Judge) Refusal(share *tarnv1.Share, target *tarnv1.Replica, force, operator bool) (string, tarnv1.RefusalReason) {
 	const stored = noCopy | flawUnreachable | flawLacksMember
 	s := j.r.facts(share)
 	found := j.r.flawsOf(s, target) & j.r.promotionPurpose(s, force).forbids &^ stored
 	if found == 0 {
-		return ""
+		return "", 0
 	}
 	why, remedy := j.r.explainFlaw(s, target, found, operator)
-	return why + "; nothing was stopped: " + remedy
+	return why + "; nothing was stopped: " + remedy, found.reason()
+}
+
+// reason returns the typed reason for refusing a replica with these flaws. Those that last come first.
+func (f flaws) reason() tarnv1.RefusalReason {
+	switch {
+	case f&(flawHostDown|flawPoolLost|flawLostZone) != 0:
+		return cause.HostDown
+	case f&flawNoKey != 0:
+		return cause.NeedsKey
+	case f&(unsound|flawFailed|flawProperties|flawAhead|flawStorageHangs) != 0:
+		return cause.Failed
+	case f&(cannotServe|maintenance|flawEndsAddress) != 0:
+		return cause.NoPlace
+	case f&(absent|flawKeyUnknown) != 0:
+		return cause.NotReported
+	}
+	return cause.NotInSync
 }
 
 // Rank sorts the possible targets of an evacuation, the best first.

@@ -88,7 +88,7 @@ func TestOwnerIsNotStoppedForATargetThatCannotServe(t *testing.T) {
 		spoilers["no server"].spoil(w)
 		w.run(11 * time.Minute)
 		j, share := w.judge()
-		refusal := j.Refusal(share, w.replicaOn("s", "b"), mode == tarnv1.PromotionMode_PROMOTION_MODE_FORCED, true)
+		refusal, _ := j.Refusal(share, w.replicaOn("s", "b"), mode == tarnv1.PromotionMode_PROMOTION_MODE_FORCED, true)
 		if share.GetFencing().GetEpoch() != 1 || w.told("NFS server") != 1 || !strings.Contains(refusal, "NFS server") {
 			t.Errorf("%v: the refusal is %q, the share has %v", mode, refusal, share.GetFencing())
 		}

@@ -72,9 +72,9 @@ func (s *shareFacts) recoveredHead() uint64 {
 	return owner.GetHeadGuid()
 }
 
-// removedSnapshots returns the entries of a replica's Offsite.deleted_snapshots that it has removed.
+// removedSnapshots returns the deletions that a replica has caught up with.
 func removedSnapshots(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (ids []string) {
-	for _, deleted := range rep.GetOffsite().GetDeletedSnapshots() {
+	for _, deleted := range raftfsm.DeletionsToCatchUp(rep) {
 		if slices.ContainsFunc(report.GetSnapshots(), func(s *tarnv1.SnapshotReport) bool { return s.GetRemoved() && s.GetSnapshotId() == deleted.GetId() }) {
 			ids = append(ids, deleted.GetId())
 		}

@@ -79,8 +79,10 @@ func (r *round) trackDeletion(s *shareFacts, rep *tarnv1.Replica, report *tarnv1
 	switch {
 	case s.holdsBack(rep), report.GetGone() && r.membersRemain(s, rep):
 	case report.GetGone():
-		// The share's record is removed with its active replica, so that one has to go last.
-		t.Gone = s.owner() != rep.GetId() || !slices.ContainsFunc(s.replicas, func(o *tarnv1.Replica) bool { return o != rep && deleting(o) })
+		// The share's record is removed with its active replica, so that one has to go last. A lost copy gets an order.
+		t.Gone = s.owner() != rep.GetId() || !slices.ContainsFunc(s.replicas, func(o *tarnv1.Replica) bool {
+			return o != rep && deleting(o) && (raftfsm.Mirrored(s.Share) || r.view.AccessWaitsFor(s.Share, o))
+		})
 	case s.owner() != rep.GetId() && keepsUnsent(report):
 		t.Gone = true // Only the record goes; the data become an orphan.
 		r.reportFailure(s, shareResource(s), actionDelete, keptUnsent)

@@ -12,6 +12,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -206,7 +207,7 @@ func (r *planner) checkAllLost(s *tarnv1.Share, c *tarnv1.StoredCopy) error {
 		switch {
 		case h.GetOffsite() || h.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !r.Request.GetBeside():
 		case !ok || !seen.OrphansTold && len(seen.LostPools) == 0:
-			return gate.Refused("", "host %s has not said whether it has the data of share %q", h.GetName(), c.GetName())
+			return gate.Refused(cause.NotReported, "", "host %s has not said whether it has the data of share %q", h.GetName(), c.GetName())
 		case slices.ContainsFunc(seen.Unknown, func(u *tarnv1.UnknownReplica) bool { return u.GetShareId() == c.GetShareId() }):
 			return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: fmt.Sprintf("share %q is not lost: %s has its data; see `tarn host orphans list`", c.GetName(), h.GetName())}
 		}

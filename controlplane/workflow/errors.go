@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -17,10 +18,9 @@ func refuse(code connect.Code, format string, args ...any) refusal {
 	return refusal{connect.NewError(code, fmt.Errorf(format, args...))}
 }
 
-func refused(format string, args ...any) refusal {
-	return refuse(connect.CodeFailedPrecondition, format, args...)
+func refused(reason tarnv1.RefusalReason, format string, args ...any) refusal {
+	return refusal{connect.NewError(connect.CodeFailedPrecondition, &cause.Error{Reason: reason, Err: fmt.Errorf(format, args...)})}
 }
-
 func (r refusal) next(format string, args ...any) error {
 	// A detail that cannot be encoded is left out; the message is still sent.
 	if detail, err := connect.NewErrorDetail(&tarnv1.NextStep{Text: fmt.Sprintf(format, args...)}); err == nil {

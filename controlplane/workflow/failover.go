@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -24,7 +25,7 @@ func FailOverHost(ctx context.Context, api *client.Client, req *tarnv1.FailOverH
 	case err != nil:
 		return nil, err
 	case !lost.GetSilent():
-		return nil, refused("host %s is heard of, and its shares need not lose anything", name).next("`tarn host evacuate %s` moves them", name)
+		return nil, refused(cause.Conflict, "host %s is heard of, and its shares need not lose anything", name).next("`tarn host evacuate %s` moves them", name)
 	}
 	return failOver(ctx, api, lost, req)
 }
@@ -46,7 +47,7 @@ func CheckZoneIsLost(lost *tarnv1.PreviewFailoverResponse) error {
 	if lost.GetSilent() {
 		return nil
 	}
-	return refused("zone %s is heard of, and its shares need not lose anything", lost.GetZone()).next("`tarn zone evacuate %s` moves them", lost.GetZone())
+	return refused(cause.Conflict, "zone %s is heard of, and its shares need not lose anything", lost.GetZone()).next("`tarn zone evacuate %s` moves them", lost.GetZone())
 }
 
 func failOver(ctx context.Context, api *client.Client, lost *tarnv1.PreviewFailoverResponse, req *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error) {
@@ -69,7 +70,7 @@ func CheckStopped(lost *tarnv1.PreviewFailoverResponse, attested bool) error {
 	if lost.GetMissingProof() != tarnv1.MissingProof_MISSING_PROOF_ATTESTATION || attested && len(lost.GetLostPools()) == 0 {
 		return nil
 	}
-	return refused("nothing was done: %s may still be writing, for nothing on it ends a lease", Place(lost)).
+	return refused(cause.NeedsConsent, "nothing was done: %s may still be writing, for nothing on it ends a lease", Place(lost)).
 		next("switch it off, and attest that it is down")
 }
 
@@ -139,7 +140,7 @@ func promote(ctx context.Context, api *client.Client, c *tarnv1.FailoverConsent,
 		return err
 	}
 	if r.GetShareId() != c.GetShareId() {
-		return refused("replica %s belongs to another share", r.GetId()).err
+		return refused(cause.Conflict, "replica %s belongs to another share", r.GetId()).err
 	}
 	_, err = api.Replicas.PromoteReplica(ctx, &tarnv1.PromoteReplicaRequest{
 		Id: r.GetId(), OpId: c.GetOpId(), Force: true, AttestHostIsDown: req.GetAttestHostIsDown(),

@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -28,9 +29,9 @@ func FindReplacement(ctx context.Context, api *client.Client, old, by string) (r
 	}
 	switch name := r.By.GetName(); {
 	case r.By.GetId() == r.Old.GetId() || r.By.GetState() != tarnv1.HostState_HOST_STATE_UP:
-		return r, refused("--to has to name another host that is up").next("`tarn host list` has the hosts, and `tarn setup --invite` prints the command that adds one")
+		return r, refused(cause.HostDown, "--to has to name another host that is up").next("`tarn host list` has the hosts, and `tarn setup --invite` prints the command that adds one")
 	case r.By.GetEvacuated():
-		return r, refused("host %s is evacuated, and takes no replicas", name).next("`tarn host failback %s` ends that", name)
+		return r, refused(cause.NoPlace, "host %s is evacuated, and takes no replicas", name).next("`tarn host failback %s` ends that", name)
 	}
 	return r, nil
 }
@@ -68,13 +69,8 @@ func poolOf(h *tarnv1.Host, name string) *tarnv1.Pool {
 
 // ReplicasOn returns the replicas of all projects on host h.
 func ReplicasOn(ctx context.Context, api *client.Client, h *tarnv1.Host) (all []*tarnv1.Replica, err error) {
-	for req := (&tarnv1.ListReplicasRequest{AllProjects: true, Host: h.GetName()}); ; {
-		page, err := api.Replicas.ListReplicas(ctx, req)
-		all = append(all, page.GetReplicas()...)
-		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
-			return slices.DeleteFunc(all, func(r *tarnv1.Replica) bool { return r.GetHostId() != h.GetId() }), err
-		}
-	}
+	all, err = client.All(ctx, api.Replicas.ListReplicas, &tarnv1.ListReplicasRequest{AllProjects: true, Host: h.GetName()}, (*tarnv1.ListReplicasResponse).GetReplicas)
+	return slices.DeleteFunc(all, func(r *tarnv1.Replica) bool { return r.GetHostId() != h.GetId() }), err
 }
 
 // EnsureReplicaOn returns the replica of req's share on host h, and creates it if there is none. An

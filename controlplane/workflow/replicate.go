@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -50,7 +51,7 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	}
 	if r.to.GetOffsite() {
 		if req.GetInto()+r.copyDataset() != "" {
-			return nil, refused("off-site host %s names its datasets itself, and takes over none that exist", r.to.GetName()).next("leave --into and --copy out")
+			return nil, refused(cause.Unsupported, "off-site host %s names its datasets itself, and takes over none that exist", r.to.GetName()).next("leave --into and --copy out")
 		}
 		r.req.Copy = NoCopy
 	}
@@ -151,7 +152,7 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 	}
 	s, err := r.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: replicas[i].GetShareId()})
 	if err == nil && r.req.GetRecursive() && s.GetTree() == nil {
-		return nil, refused("%s on %s is the share %s, without the datasets below it", r.req.GetDataset(), r.from.GetName(), s.GetId()).
+		return nil, refused(cause.InUse, "%s on %s is the share %s, without the datasets below it", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("unmanage its copies and then the share, and repeat the command: nothing is sent again")
 	}
 	if err == nil {
@@ -169,9 +170,9 @@ func (r *replication) checkKind(s *tarnv1.Share) error {
 	is := r.req.GetDataset() + " on " + r.from.GetName() + " is"
 	switch backup := extraspec.IsBackup(s.GetExtraSpecs()); {
 	case backup && !r.req.GetBackup():
-		return refused("%s the backup %s", is, s.GetId()).next("add --backup to give it a copy; for a share that moves, unmanage its copies and then the backup")
+		return refused(cause.Conflict, "%s the backup %s", is, s.GetId()).next("add --backup to give it a copy; for a share that moves, unmanage its copies and then the backup")
 	case !backup && r.req.GetBackup():
-		return refused("%s the share %s, which is no backup", is, s.GetId()).next("leave --backup out, or unmanage its copies and then the share")
+		return refused(cause.Conflict, "%s the share %s, which is no backup", is, s.GetId()).next("leave --backup out, or unmanage its copies and then the share")
 	}
 	return nil
 }

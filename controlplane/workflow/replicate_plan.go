@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -22,7 +23,7 @@ import (
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	for _, h := range []*tarnv1.Host{r.from, r.to} {
 		if r.req.GetBackup() && h.GetCapabilities()[extraspec.BackupKey] != "true" {
-			return nil, refused("the agent of %s cannot keep a backup yet", h.GetName()).next("upgrade tarn there")
+			return nil, refused(cause.NeedsUpgrade, "the agent of %s cannot keep a backup yet", h.GetName()).next("upgrade tarn there")
 		}
 	}
 	plan, err := r.planWith(ctx, "")
@@ -41,7 +42,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), TypeFor(r.req.GetBackup(), r.tree != nil, true, false)+suffix)}
 	t, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
 	if err == nil && extraspec.IsBackup(t.GetExtraSpecs()) != r.req.GetBackup() {
-		return nil, refused("--backup and the spec %s of share type %s do not agree", extraspec.BackupKey, t.GetName()).next("name a type that fits with --type")
+		return nil, refused(cause.Conflict, "--backup and the spec %s of share type %s do not agree", extraspec.BackupKey, t.GetName()).next("name a type that fits with --type")
 	}
 	counted := r.policy(t.GetExtraSpecs())
 	r.specs = r.historySpecs(t.GetExtraSpecs())
@@ -61,7 +62,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 		return nil, errOwnKey
 	}
 	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {
-		return nil, refused("a host or a control-plane node cannot replicate a tree yet").next("upgrade tarn on both hosts and all control-plane nodes")
+		return nil, refused(cause.NeedsUpgrade, "a host or a control-plane node cannot replicate a tree yet").next("upgrade tarn on both hosts and all control-plane nodes")
 	}
 	if r.inPlace && violates(err, "") { // an older node does not know in_place
 		r.inPlace, ask.Share.InPlace = false, false
@@ -130,7 +131,7 @@ func keepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()["in_place"] 
 func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest, plan *tarnv1.ReplicatePlan) error {
 	switch {
 	case !r.inPlace && r.req.GetInto() != "":
-		return refused("%s cannot stay in place, so its copy cannot be named", r.req.GetDataset()).
+		return refused(cause.Unsupported, "%s cannot stay in place, so its copy cannot be named", r.req.GetDataset()).
 			next("leave --into out, or upgrade tarn on both hosts and all control-plane nodes")
 	case !r.inPlace || r.copyDataset() != "" || r.to.GetOffsite():
 		return nil
@@ -148,9 +149,9 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 		return r.placeCopy(ctx, ask, plan)
 	}
 	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" && plan.GetPreview().GetFinding().GetTree().GetFitsBackup() {
-		return refused("%s: %s", r.to.GetName(), obstacle).next("some datasets of the tree fit only into a backup, which is never promoted: --backup makes that. Or: %s", r.otherPlace())
+		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), obstacle).next("some datasets of the tree fit only into a backup, which is never promoted: --backup makes that. Or: %s", r.otherPlace())
 	} else if obstacle != "" {
-		return refused("%s: %s", r.to.GetName(), obstacle).next("%s", r.otherPlace())
+		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), obstacle).next("%s", r.otherPlace())
 	}
 	if p.GetCopy().GetContainer() { // the members' copies may exist
 		plan.Preview.Copy = &tarnv1.ManageFinding{ModifiedCount: p.GetCopy().GetModifiedCount()}
@@ -215,16 +216,16 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 	case err != nil:
 		return err
 	case found.GetFitsBackup():
-		return refused("%s: as it is, the dataset can only become a backup, which is never promoted, reverted or served: %s", r.from.GetName(), found.GetObstacle()).
+		return refused(cause.Unsupported, "%s: as it is, the dataset can only become a backup, which is never promoted, reverted or served: %s", r.from.GetName(), found.GetObstacle()).
 			next("repeat the command with --backup; or remove that obstacle, for a share that moves")
 	case found.GetObstacle() != "":
-		return refused("%s: %s", r.from.GetName(), found.GetObstacle()).err
+		return refused(cause.Unsupported, "%s: %s", r.from.GetName(), found.GetObstacle()).err
 	case p.GetCopy().GetTakenByShareId() != "":
-		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("--into DATASET gives the new copy another name")
+		return refused(cause.InUse, "%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("--into DATASET gives the new copy another name")
 	case p.GetCopy().GetObstacle() != "" && found.GetInPlace():
-		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew; %s", r.otherPlace())
+		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew; %s", r.otherPlace())
 	case p.GetCopy().GetObstacle() != "":
-		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew")
+		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew")
 	case len(r.req.GetAllow()) == 0 && slices.Contains(found.GetSwitchedOff(), "sharenfs"):
 		return refuse(connect.CodeInvalidArgument, "%s has NFS clients by sharenfs, which is switched off", r.req.GetDataset()).next("name them with --allow PREFIX")
 	}
@@ -261,18 +262,18 @@ func (r *replication) choosePool(found *tarnv1.ManageFinding) error {
 	})
 	switch {
 	case r.to.GetState() != tarnv1.HostState_HOST_STATE_UP:
-		return refused("host %s takes no copy: it is down", to).next("see `tarn host show %s`", to)
+		return refused(cause.HostDown, "host %s takes no copy: it is down", to).next("see `tarn host show %s`", to)
 	case r.to.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED:
-		return refused("host %s takes no copy: it is disabled or draining", to).next("see `tarn host show %s`", to)
+		return refused(cause.NoPlace, "host %s takes no copy: it is disabled or draining", to).next("see `tarn host show %s`", to)
 	case len(fit) == 0:
-		return refused("%s has no such pool that is healthy and in the replication domain %q", to, domain).next("see `tarn pool list`")
+		return refused(cause.NoPlace, "%s has no such pool that is healthy and in the replication domain %q", to, domain).next("see `tarn pool list`")
 	case slices.Contains(fit, poolOf(r.to, source)):
 		r.pool = source
 	default:
 		r.pool = slices.MaxFunc(fit, func(a, b *tarnv1.Pool) int { return cmp.Compare(a.GetFreeCapacityGib(), b.GetFreeCapacityGib()) }).GetName()
 	}
 	if p := poolOf(r.to, r.pool); r.copyDataset() == "" && !hasRoom(p, found) {
-		return refused("%s#%s has %.1f GiB free, and no room for a copy of a share of %d GiB", to, r.pool, p.GetFreeCapacityGib(), found.GetSizeGib()).
+		return refused(cause.NoPlace, "%s#%s has %.1f GiB free, and no room for a copy of a share of %d GiB", to, r.pool, p.GetFreeCapacityGib(), found.GetSizeGib()).
 			next("see `tarn pool list`")
 	}
 	return nil

@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net"
+	"regexp"
 	"time"
 )
 
@@ -34,4 +35,13 @@ func (p *Problems) Reachable(key, addr string) {
 	ip := net.ParseIP(host)
 	p.Check(err == nil && host != "" && port != "" && port != "0" && (ip == nil || !ip.IsUnspecified()),
 		"%s is %q, want host:port that others can reach", key, addr)
+}
+
+var dnsName = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9-]{0,62}\.)*[A-Za-z][A-Za-z0-9-]{0,62}$`)
+
+// DNSNames checks the names for a certificate.
+func (p *Problems) DNSNames(key string, names []string) {
+	for _, name := range names {
+		p.Check(len(name) <= 253 && dnsName.MatchString(name), "%s has %q; give a name such as tarn.example.org, in ASCII and without a port or a final dot", key, name)
+	}
 }

@@ -68,3 +68,10 @@ func fencingStep(f *tarnv1.Fencing) tarnv1.PromotionStepKind {
 	}
 	return tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_STOP_OWNER
 }
+
+// Derive returns the promotion opID of replica r, as far as its share's fencing shows it.
+func Derive(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) *tarnv1.Promotion {
+	op := &tarnv1.Promotion{OpId: opID, ToReplicaId: r.GetId()}
+	Advance(op, f, nil)
+	return op
+}

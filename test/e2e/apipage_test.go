@@ -29,7 +29,7 @@ func TestAPIPageInGo(t *testing.T) {
 		cp "$PROTO/../go.sum" .
 		go mod edit -require tarn@v0.0.0 -replace tarn="$(dirname "$PROTO")"
 		TARN_TOKEN=$(cat alice.token) go run -mod=mod .`)
-	if !strings.Contains(out, " is active") {
+	if !strings.Contains(out, "1 of 2\n1 of 2\n") || !strings.Contains(out, " is active\nREFUSAL_REASON_HAS_REPLICAS false") {
 		t.Errorf("the program printed:\n%s", out)
 	}
 }

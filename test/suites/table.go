@@ -58,9 +58,10 @@ var suites = []suite{
 		step{name: "demo", command: "make demo"},
 		step{name: "demo-nobody", command: "test/as-nobody bin/tarn demo"}),
 	onHost("alerts", step{packages: "./test/e2e", run: e2eOfAlerts, env: e2e, flags: asNobody}),
-	onHost("clients",
-		step{name: "manila", packages: "./test/e2e", run: e2eOfClients, env: e2e, flags: asNobody},
-		step{name: "browser", packages: "./test/browser", env: e2e}),
+	{name: "clients", installs: []string{"test", "clients"}, steps: []step{
+		{name: "manila", packages: "./test/e2e", run: e2eOfClients, env: e2e, flags: asNobody},
+		{name: "browser", packages: "./test/browser", env: e2e},
+	}},
 	onHost("install",
 		step{name: "package", packages: "./test/deploy", skip: packageOfGate + "|TestInstall|TestRecovery|TestRestores|TestSoak|TestAnsible.*|TestRPM|TestDemoOnARM64"},
 		step{name: "manual", packages: "./test/deploy", run: "TestInstall", env: e2e, flags: "-parallel 6"}),

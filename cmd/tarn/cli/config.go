@@ -2,9 +2,12 @@ package cli
 
 import (
 	"cmp"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -136,23 +139,32 @@ func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
 	if err != nil {
 		return nil, usage("token_file: %w", err).next("have an operator make a token: tarn user create NAME")
 	}
+	a.byToken, a.endpoint = true, endpoint{addresses: cfg.Addresses, tokenFile: cfg.TokenFile}
 	token, err := identity.ParseUserToken(text)
 	if err != nil {
+		ca, _ := os.ReadFile(cfg.TokenFile + ".ca.pem") // a token of Keystone pins no authority
+		if roots := x509.NewCertPool(); text != "" && roots.AppendCertsFromPEM(ca) {
+			a.endpoint.tls = &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: roots}
+			return a.bearerClient(a.endpoint.tls, text, a.Project)
+		}
 		holds := "something else than a user token"
 		if text == "" {
 			holds = "nothing"
 		}
-		return nil, usage("token_file %s has %s in it", cfg.TokenFile, holds).next("have an operator make a token: tarn user create NAME")
+		return nil, usage("token_file %s has %s in it", cfg.TokenFile, holds).next("have an operator make a token: tarn user create NAME. One of Keystone needs tarn's ca.pem as %s.ca.pem", cfg.TokenFile)
 	}
-	a.byToken = true
-	a.endpoint = endpoint{addresses: cfg.Addresses, tls: token.ClientConfig(), tokenFile: cfg.TokenFile}
+	a.endpoint.tls = token.ClientConfig()
 	return a.tokenClient(token, a.Project)
 }
 
 // tokenClient returns a client that authenticates with token. Only operators may choose a project.
 func (a *app) tokenClient(token identity.Token, project string) (*client.Client, error) {
+	return a.bearerClient(token.ClientConfig(), token.Reveal(), project)
+}
+
+func (a *app) bearerClient(trust *tls.Config, token, project string) (*client.Client, error) {
 	return client.New(client.Config{
-		Addresses: a.endpoint.addresses, NodesFile: a.nodesFile(), TLS: token.ClientConfig(), Token: token.Reveal(),
+		Addresses: a.endpoint.addresses, NodesFile: a.nodesFile(), TLS: trust, Token: token,
 		Project: project, Reason: a.Because, Reach: command.ConnectTimeout, StaleAfter: a.staleAfter, Logger: a.Logger(), Warn: a.Warn,
 	})
 }

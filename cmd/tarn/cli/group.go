@@ -40,14 +40,9 @@ func (a *app) group(ctx context.Context, ref string) (*tarnv1.Share, error) {
 
 // members returns the share of a group and its members, by name.
 func (a *app) members(ctx context.Context, group *tarnv1.Share) (all []*tarnv1.Share, err error) {
-	for req := (&tarnv1.ListSharesRequest{GroupId: group.GetId()}); ; {
-		page, err := a.api.Shares.ListShares(ctx, req)
-		all = append(all, page.GetShares()...)
-		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
-			slices.SortFunc(all, func(a, b *tarnv1.Share) int { return strings.Compare(a.GetMemberName(), b.GetMemberName()) })
-			return all, err
-		}
-	}
+	all, err = client.All(ctx, a.api.Shares.ListShares, &tarnv1.ListSharesRequest{GroupId: group.GetId()}, (*tarnv1.ListSharesResponse).GetShares)
+	slices.SortFunc(all, func(a, b *tarnv1.Share) int { return strings.Compare(a.GetMemberName(), b.GetMemberName()) })
+	return all, err
 }
 
 type groupShow struct {

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"tarn/cmd/tarn/command"
 	"tarn/internal/display"
 	"tarn/internal/promotion"
@@ -25,7 +23,7 @@ func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replic
 	start := time.Now()
 	err := a.await(ctx, flags, "promotion", func(ctx context.Context) (progress, error) {
 		var err error
-		if op, err = a.promotion(ctx, r, opID); err != nil {
+		if op, err = a.api.Promotion(ctx, r, opID); err != nil {
 			return progress{}, err
 		}
 		if r, err = a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: r.GetId()}); err != nil {
@@ -47,23 +45,6 @@ func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replic
 	fmt.Fprintf(a.stderr, "promotion: active under epoch %d after %s\n", op.GetEpoch(), command.ShortDuration(time.Since(start)))
 	printLoss(a.stderr, op)
 	return r, nil
-}
-
-// promotion returns the promotion opID of replica r. A cluster that has an older node, or had one when
-// the promotion began, has no record of it; it is then derived from the share.
-func (a *app) promotion(ctx context.Context, r *tarnv1.Replica, opID string) (*tarnv1.Promotion, error) {
-	op, err := a.api.Replicas.GetPromotion(ctx, &tarnv1.GetPromotionRequest{OpId: opID, ShareId: r.GetShareId()})
-	if code := connect.CodeOf(err); code != connect.CodeUnimplemented && code != connect.CodeNotFound {
-		return op, err
-	}
-	share, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
-	return derivePromotion(share.GetFencing(), r, opID), err
-}
-
-func derivePromotion(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) *tarnv1.Promotion {
-	op := &tarnv1.Promotion{OpId: opID, ToReplicaId: r.GetId()}
-	promotion.Advance(op, f, nil)
-	return op
 }
 
 func promotionProgress(op *tarnv1.Promotion, r *tarnv1.Replica) (progress, error) {

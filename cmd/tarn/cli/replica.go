@@ -230,10 +230,8 @@ func (a *app) awaitInSync(ctx context.Context, flags waitFlags, id string) (repl
 }
 
 func syncProgress(p progress, r *tarnv1.Replica) progress {
-	state := r.GetReplicaState()
-	p.text += ", " + enumText(state)
-	inPlace := state == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || state == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
-	p.done = p.done && inPlace
+	p.text += ", " + enumText(r.GetReplicaState())
+	p.done = p.done && client.InSync(r)
 	if who := r.GetObserved().GetWaitingFor(); who != "" && !p.done {
 		p.text += ", waits for " + who
 	} else if member := r.GetObserved().GetWorstMember(); member != "" && !p.done {

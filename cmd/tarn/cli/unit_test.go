@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/promotion"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -143,15 +144,15 @@ func TestCollectPages(t *testing.T) {
 func TestPromotionProgressToldByEpochAndOwner(t *testing.T) {
 	r := &tarnv1.Replica{Id: "r2", Status: tarnv1.Status_STATUS_AVAILABLE, ReplicaState: tarnv1.ReplicaState_REPLICA_STATE_ACTIVE}
 	running := &tarnv1.Fencing{Phase: tarnv1.FencingPhase_FENCING_PHASE_FENCING, OpId: "op", OwnerReplicaId: "r1"}
-	if p, err := promotionProgress(derivePromotion(running, r, "op"), r); err != nil || p.done {
+	if p, err := promotionProgress(promotion.Derive(running, r, "op"), r); err != nil || p.done {
 		t.Errorf("running: %+v, %v", p, err)
 	}
 	done := &tarnv1.Fencing{Phase: tarnv1.FencingPhase_FENCING_PHASE_ACTIVE, OwnerReplicaId: "r2", Epoch: 2}
-	if p, err := promotionProgress(derivePromotion(done, r, "op"), r); err != nil || !p.done {
+	if p, err := promotionProgress(promotion.Derive(done, r, "op"), r); err != nil || !p.done {
 		t.Errorf("done: %+v, %v", p, err)
 	}
 	cancelled := &tarnv1.Fencing{Phase: tarnv1.FencingPhase_FENCING_PHASE_ACTIVE, OwnerReplicaId: "r1", Epoch: 2}
-	if _, err := promotionProgress(derivePromotion(cancelled, r, "op"), r); command.ExitCode(err) != exitRefused {
+	if _, err := promotionProgress(promotion.Derive(cancelled, r, "op"), r); command.ExitCode(err) != exitRefused {
 		t.Errorf("cancelled: %v", err)
 	}
 }

@@ -11,12 +11,9 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/cmd/tarn/command"
+	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// pollEvery is the polling interval of --wait: short compared with the awaited work, long compared
-// with one RPC.
-const pollEvery = 150 * time.Millisecond
 
 // waitFlags make a command block until the cluster has finished its work.
 type waitFlags struct {
@@ -44,31 +41,26 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 	defer cancel()
 	meter := newMeter(a, what)
 	defer meter.end()
-	for obstacles := (obstacles{looked: time.Now()}); ; {
-		begun := time.Now()
+	obstacles := obstacles{looked: time.Now()}
+	err := client.Poll(ctx, func(ctx context.Context) (bool, error) {
 		p, err := look(ctx)
-		switch {
-		case errors.Is(context.Cause(ctx), errTimeout):
-			return timedOut(what, flags.Timeout, meter.last)
-		case err != nil:
-			return err
-		case ctx.Err() != nil && !p.done:
-			return ctx.Err()
+		if err != nil || ctx.Err() != nil && !p.done {
+			return false, err
 		}
 		if !p.done {
 			p.text += a.held.describe(ctx, a)
 			meter.tell(obstacles.news(ctx, a)...)
 		}
 		meter.show(p)
-		if p.done {
-			a.Pending = command.Pending{}
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(min(max(pollEvery, 5*time.Since(begun)), 3*time.Second)): // slow answers mean a busy leader
-		}
+		return p.done, nil
+	})
+	if errors.Is(context.Cause(ctx), errTimeout) {
+		return timedOut(what, flags.Timeout, meter.last)
 	}
+	if err == nil {
+		a.Pending = command.Pending{}
+	}
+	return err
 }
 
 var errTimeout = errors.New("timed out")
@@ -165,12 +157,10 @@ func deletionProgress(err error) (progress, error) {
 // error.
 func statusProgress(status tarnv1.Status) (progress, error) {
 	text := enumText(status)
-	switch status {
-	case tarnv1.Status_STATUS_AVAILABLE:
+	switch done, err := client.Available(status); {
+	case done:
 		return progress{done: true, text: text, fraction: 1}, nil
-	case tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_ERROR_DELETING, tarnv1.Status_STATUS_EXTENDING_ERROR,
-		tarnv1.Status_STATUS_SHRINKING_ERROR, tarnv1.Status_STATUS_SHRINKING_POSSIBLE_DATA_LOSS_ERROR,
-		tarnv1.Status_STATUS_MANAGE_ERROR, tarnv1.Status_STATUS_UNMANAGE_ERROR:
+	case err != nil:
 		return progress{}, fail(exitFailure, "status became %s", text).next("`tarn message list` says why")
 	}
 	return progress{text: text, fraction: -1}, nil

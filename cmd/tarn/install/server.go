@@ -31,6 +31,8 @@ type Server struct {
 	Join []string
 	// Node is true if the machine runs a control-plane node.
 	Node bool
+	// DNSNames is the node's dns_names.
+	DNSNames []string
 	// Writable is true if the machine serves writable shares.
 	Writable bool
 	// Offsite is true if the machine only keeps copies. It then has no address, node or NFS server.
@@ -65,6 +67,9 @@ func (s Server) NodeConfig() string {
 	cluster := "bootstrap_expect = 1"
 	if len(s.Join) > 0 {
 		cluster = "join = " + List(s.Join)
+	}
+	if len(s.DNSNames) > 0 {
+		cluster += "\ndns_names = " + List(s.DNSNames)
 	}
 	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%swait = \"25s\"\n", s.Name, NodeDir, s.NodeAddress(), cluster, leaseTable)
 }

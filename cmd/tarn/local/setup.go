@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -13,6 +14,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/identity"
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -36,6 +38,7 @@ type SetupCmd struct {
 	Name          string   `help:"Name of this server. Defaults to its host name."`
 	Address       string   `help:"Address at which other machines reach this server. Detected by default. On a server that is already set up, changes the address."`
 	Node          []string `help:"On a machine that is already set up: the new address of another one that has a control-plane node; repeatable." placeholder:"ADDRESS"`
+	DNSName       []string `name:"dns-name" help:"A DNS name at which programs reach any control-plane node; repeatable. Works on a server that is already set up, too." placeholder:"NAME"`
 	Zone          string   `help:"Availability zone of this server. Defaults to its name."`
 	Domain        string   `help:"Replication domain of the new pools; all replicas of a share are in one. Defaults to that of the first pool of this server, or to main."`
 	NFS           string   `name:"nfs" help:"NFS server: kernel, ganesha or none. Defaults to the installed one." enum:"kernel,ganesha,none," default:""`
@@ -79,6 +82,8 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 		return c.rejoin(ctx, a, invitation)
 	case c.Writable:
 		return c.addWritable(ctx, a)
+	case len(c.DNSName) > 0:
+		return c.runStepsAndDoctor(ctx, a, []step{setStep(install.NodeFile, "dns_names", install.List(c.DNSName)), a.startNode()})
 	case (c.Address != "" || len(c.Node) > 0) && len(c.Pool) == 0 && c.Join == "":
 		return c.move(ctx, a)
 	}
@@ -97,6 +102,8 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 
 // checkFlags refuses flags that do not go together.
 func (c *SetupCmd) checkFlags() error {
+	var names config.Problems
+	names.DNSNames("--dns-name", c.DNSName)
 	switch {
 	case c.Writable && (c.Invite || c.Leave || c.Witness || c.Rejoin != "" || c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks):
 		return command.Usage("--writable goes with --pool and --join, or alone").Next("run `tarn setup --writable` on each storage host, as a separate command")
@@ -106,6 +113,10 @@ func (c *SetupCmd) checkFlags() error {
 		return command.Usage("--invite has no dry run, and --returning and --lost need it")
 	case len(c.Node) > 0 && (c.Invite || c.Leave || c.Writable || len(c.Pool) > 0 || c.Join+c.Rejoin+c.Reclaim+c.Interface != "" || !install.IsSetUp()):
 		return command.Usage("--node goes with --address, or alone, on a machine that is set up")
+	case len(c.DNSName) > 0 && (c.Invite || c.Leave || c.Rejoin+c.Reclaim+c.Interface != "" || install.IsSetUp() && (c.Writable || len(c.Pool)+len(c.Node) > 0 || c.Join+c.Address != "" || !install.Exists(install.NodeFile))):
+		return command.Usage("--dns-name goes with the first setup of a machine, or alone on one that has a control-plane node")
+	case len(names.All) > 0:
+		return command.Usage("%w", errors.Join(names.All...))
 	case c.WithNode && c.Returning == "":
 		return command.Usage("--with-node goes with --invite --returning")
 	case c.StorageOnly && !c.Invite:
@@ -152,7 +163,7 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	host, _, _ = strings.Cut(host, ".")
 	s := install.Server{
 		Name: cmp.Or(i.Returning, c.Name, host), Pools: slices.Compact(slices.Sorted(slices.Values(c.Pool))), Join: i.Addresses, Node: i.Host == "" || i.Node != "",
-		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()), Writable: c.Writable, Domain: c.Domain,
+		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()), Writable: c.Writable, Domain: c.Domain, DNSNames: c.DNSName,
 	}
 	if s.Offsite = i.Offsite; s.Offsite {
 		s.NFS = "none"

@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gossip"
+	"tarn/internal/cause"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -125,7 +126,7 @@ func (n *Node) Rotate(ctx context.Context, by string) error {
 }
 
 func refusedRotation(format string, args ...any) error {
-	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Message: fmt.Sprintf(format, args...)}
+	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Reason: cause.Misconfigured, Message: fmt.Sprintf(format, args...)}
 }
 
 func (n *Node) wake() { loop.Wake(n.kick) }

@@ -111,8 +111,11 @@ type ListHostsRequest struct {
 	Consistency      Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
 	AvailabilityZone string                 `protobuf:"bytes,2,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	State            HostState              `protobuf:"varint,3,opt,name=state,proto3,enum=tarn.v1.HostState" json:"state,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The size of a page, at most 1000. Without it and page_token, the answer has all records.
+	Limit         int32  `protobuf:"varint,480,opt,name=limit,proto3" json:"limit,omitempty"`
+	PageToken     string `protobuf:"bytes,481,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListHostsRequest) Reset() {
@@ -166,12 +169,28 @@ func (x *ListHostsRequest) GetState() HostState {
 	return HostState_HOST_STATE_UNSPECIFIED
 }
 
+func (x *ListHostsRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListHostsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
 type ListHostsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Hosts []*Host                `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	// Agents whose registration was refused, so that they are not hosts of the cluster. Each is shown as
 	// it described itself.
-	RefusedHosts  []*Host `protobuf:"bytes,150,rep,name=refused_hosts,json=refusedHosts,proto3" json:"refused_hosts,omitempty"`
+	RefusedHosts []*Host `protobuf:"bytes,150,rep,name=refused_hosts,json=refusedHosts,proto3" json:"refused_hosts,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,480,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +237,13 @@ func (x *ListHostsResponse) GetRefusedHosts() []*Host {
 		return x.RefusedHosts
 	}
 	return nil
+}
+
+func (x *ListHostsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
 }
 
 type DisableHostRequest struct {
@@ -939,7 +965,10 @@ type ListPoolsRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Consistency Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
 	// Only pools that a share of this type (id or name) could be placed on.
-	ShareType     string `protobuf:"bytes,2,opt,name=share_type,json=shareType,proto3" json:"share_type,omitempty"`
+	ShareType string `protobuf:"bytes,2,opt,name=share_type,json=shareType,proto3" json:"share_type,omitempty"`
+	// The size of a page, at most 1000. Without it and page_token, the answer has all records.
+	Limit         int32  `protobuf:"varint,480,opt,name=limit,proto3" json:"limit,omitempty"`
+	PageToken     string `protobuf:"bytes,481,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -988,9 +1017,25 @@ func (x *ListPoolsRequest) GetShareType() string {
 	return ""
 }
 
+func (x *ListPoolsRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListPoolsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
 type ListPoolsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pools         []*PoolView            `protobuf:"bytes,1,rep,name=pools,proto3" json:"pools,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Pools []*PoolView            `protobuf:"bytes,1,rep,name=pools,proto3" json:"pools,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,480,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1030,6 +1075,13 @@ func (x *ListPoolsResponse) GetPools() []*PoolView {
 		return x.Pools
 	}
 	return nil
+}
+
+func (x *ListPoolsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
 }
 
 type PoolView struct {
@@ -2415,7 +2467,9 @@ type RenewUserRequest struct {
 	// Id or name of a user that is not revoked.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	// 1 minute to 1 year; by default that of the present token.
-	Ttl           *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// How long the present token stays valid beside the new one, at most until its own end.
+	Overlap       *durationpb.Duration `protobuf:"bytes,480,opt,name=overlap,proto3" json:"overlap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2460,6 +2514,13 @@ func (x *RenewUserRequest) GetUser() string {
 func (x *RenewUserRequest) GetTtl() *durationpb.Duration {
 	if x != nil {
 		return x.Ttl
+	}
+	return nil
+}
+
+func (x *RenewUserRequest) GetOverlap() *durationpb.Duration {
+	if x != nil {
+		return x.Overlap
 	}
 	return nil
 }
@@ -2912,9 +2973,12 @@ func (*GetCurrentUserRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListUsersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Consistency   Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
-	ProjectId     string                 `protobuf:"bytes,2,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Consistency Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
+	ProjectId   string                 `protobuf:"bytes,2,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
+	// The size of a page, at most 1000. Without it and page_token, the answer has all records.
+	Limit         int32  `protobuf:"varint,480,opt,name=limit,proto3" json:"limit,omitempty"`
+	PageToken     string `protobuf:"bytes,481,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2963,9 +3027,25 @@ func (x *ListUsersRequest) GetProjectId() string {
 	return ""
 }
 
+func (x *ListUsersRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListUsersRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
 type ListUsersResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Users         []*User                `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Users []*User                `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,480,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3005,6 +3085,13 @@ func (x *ListUsersResponse) GetUsers() []*User {
 		return x.Users
 	}
 	return nil
+}
+
+func (x *ListUsersResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
 }
 
 type RevokeUserRequest struct {
@@ -3172,8 +3259,10 @@ type HelloResponse struct {
 	AuthorityEndsAt *timestamppb.Timestamp `protobuf:"bytes,450,opt,name=authority_ends_at,json=authorityEndsAt,proto3" json:"authority_ends_at,omitempty"`
 	OverdueBackup   *OverdueBackup         `protobuf:"bytes,451,opt,name=overdue_backup,json=overdueBackup,proto3" json:"overdue_backup,omitempty"`
 	SystemDisk      *DiskTrouble           `protobuf:"bytes,480,opt,name=system_disk,json=systemDisk,proto3" json:"system_disk,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Why the node cannot check tokens at Keystone; empty if it can, or has no Keystone.
+	KeystoneError string `protobuf:"bytes,481,opt,name=keystone_error,json=keystoneError,proto3" json:"keystone_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HelloResponse) Reset() {
@@ -3295,6 +3384,13 @@ func (x *HelloResponse) GetSystemDisk() *DiskTrouble {
 		return x.SystemDisk
 	}
 	return nil
+}
+
+func (x *HelloResponse) GetKeystoneError() string {
+	if x != nil {
+		return x.KeystoneError
+	}
+	return ""
 }
 
 type GetGossipKeysRequest struct {
@@ -4086,14 +4182,18 @@ var File_tarn_v1_operator_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
-	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/problems.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\x1a\x13tarn/v1/zones.proto\"\xa1\x01\n" +
+	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/problems.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\x1a\x13tarn/v1/zones.proto\"\xd8\x01\n" +
 	"\x10ListHostsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12+\n" +
 	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12(\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x12.tarn.v1.HostStateR\x05state\"m\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x12.tarn.v1.HostStateR\x05state\x12\x15\n" +
+	"\x05limit\x18\xe0\x03 \x01(\x05R\x05limit\x12\x1e\n" +
+	"\n" +
+	"page_token\x18\xe1\x03 \x01(\tR\tpageToken\"\x96\x01\n" +
 	"\x11ListHostsResponse\x12#\n" +
 	"\x05hosts\x18\x01 \x03(\v2\r.tarn.v1.HostR\x05hosts\x123\n" +
-	"\rrefused_hosts\x18\x96\x01 \x03(\v2\r.tarn.v1.HostR\frefusedHosts\"|\n" +
+	"\rrefused_hosts\x18\x96\x01 \x03(\v2\r.tarn.v1.HostR\frefusedHosts\x12'\n" +
+	"\x0fnext_page_token\x18\xe0\x03 \x01(\tR\rnextPageToken\"|\n" +
 	"\x12DisableHostRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12$\n" +
@@ -4164,13 +4264,17 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x14\n" +
 	"\x05force\x18\x03 \x01(\bR\x05force\x12\x17\n" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"i\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\"\xa0\x01\n" +
 	"\x10ListPoolsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
-	"share_type\x18\x02 \x01(\tR\tshareType\"<\n" +
+	"share_type\x18\x02 \x01(\tR\tshareType\x12\x15\n" +
+	"\x05limit\x18\xe0\x03 \x01(\x05R\x05limit\x12\x1e\n" +
+	"\n" +
+	"page_token\x18\xe1\x03 \x01(\tR\tpageToken\"e\n" +
 	"\x11ListPoolsResponse\x12'\n" +
-	"\x05pools\x18\x01 \x03(\v2\x11.tarn.v1.PoolViewR\x05pools\"\xf4\x01\n" +
+	"\x05pools\x18\x01 \x03(\v2\x11.tarn.v1.PoolViewR\x05pools\x12'\n" +
+	"\x0fnext_page_token\x18\xe0\x03 \x01(\tR\rnextPageToken\"\xf4\x01\n" +
 	"\bPoolView\x12!\n" +
 	"\x04pool\x18\x01 \x01(\v2\r.tarn.v1.PoolR\x04pool\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x1b\n" +
@@ -4292,10 +4396,11 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"project_id\x18\x04 \x01(\tR\tprojectId\x12+\n" +
 	"\x03ttl\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12 \n" +
 	"\vformer_name\x18\xaa\x01 \x01(\bR\n" +
-	"formerName\"S\n" +
+	"formerName\"\x89\x01\n" +
 	"\x10RenewUserRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12+\n" +
-	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"O\n" +
+	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x124\n" +
+	"\aoverlap\x18\xe0\x03 \x01(\v2\x19.google.protobuf.DurationR\aoverlap\"O\n" +
 	"\x15ListJoinTokensRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"Q\n" +
 	"\x16ListJoinTokensResponse\x127\n" +
@@ -4332,13 +4437,17 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x12CreateUserResponse\x12!\n" +
 	"\x04user\x18\x01 \x01(\v2\r.tarn.v1.UserR\x04user\x12\x1a\n" +
 	"\x05token\x18\x02 \x01(\tB\x04\xe0\xe0\x18\x01R\x05token\"\x17\n" +
-	"\x15GetCurrentUserRequest\"i\n" +
+	"\x15GetCurrentUserRequest\"\xa0\x01\n" +
 	"\x10ListUsersRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
-	"project_id\x18\x02 \x01(\tR\tprojectId\"8\n" +
+	"project_id\x18\x02 \x01(\tR\tprojectId\x12\x15\n" +
+	"\x05limit\x18\xe0\x03 \x01(\x05R\x05limit\x12\x1e\n" +
+	"\n" +
+	"page_token\x18\xe1\x03 \x01(\tR\tpageToken\"a\n" +
 	"\x11ListUsersResponse\x12#\n" +
-	"\x05users\x18\x01 \x03(\v2\r.tarn.v1.UserR\x05users\"?\n" +
+	"\x05users\x18\x01 \x03(\v2\r.tarn.v1.UserR\x05users\x12'\n" +
+	"\x0fnext_page_token\x18\xe0\x03 \x01(\tR\rnextPageToken\"?\n" +
 	"\x11RevokeUserRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xe0\x01\n" +
@@ -4348,7 +4457,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x05known\x18\x03 \x03(\v2\x13.tarn.v1.RaftServerR\x05known\x12/\n" +
 	"\bfounders\x18\x04 \x03(\v2\x13.tarn.v1.RaftServerR\bfounders\x12!\n" +
 	"\fstill_member\x18\x05 \x01(\bR\vstillMember\x12'\n" +
-	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\"\x82\x04\n" +
+	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\"\xaa\x04\n" +
 	"\rHelloResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1f\n" +
@@ -4365,7 +4474,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x11authority_ends_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x0fauthorityEndsAt\x12>\n" +
 	"\x0eoverdue_backup\x18\xc3\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\x126\n" +
 	"\vsystem_disk\x18\xe0\x03 \x01(\v2\x14.tarn.v1.DiskTroubleR\n" +
-	"systemDisk\"\x16\n" +
+	"systemDisk\x12&\n" +
+	"\x0ekeystone_error\x18\xe1\x03 \x01(\tR\rkeystoneError\"\x16\n" +
 	"\x14GetGossipKeysRequest\"\x18\n" +
 	"\x16RotateGossipKeyRequest\"\x88\x01\n" +
 	"\x15ExchangeGossipRequest\x12\x0e\n" +
@@ -4626,112 +4736,113 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	71,  // 38: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
 	60,  // 39: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
 	60,  // 40: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	57,  // 41: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	33,  // 42: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	69,  // 43: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	69,  // 44: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	72,  // 45: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	57,  // 46: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	72,  // 47: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	18,  // 48: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	18,  // 49: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	18,  // 50: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	69,  // 51: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
-	73,  // 52: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	74,  // 53: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
-	75,  // 54: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	76,  // 55: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	77,  // 56: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	75,  // 57: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	69,  // 58: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	18,  // 59: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	53,  // 60: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	69,  // 61: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	78,  // 62: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,   // 63: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	78,  // 64: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,   // 65: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,   // 66: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,   // 67: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,   // 68: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	7,   // 69: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	79,  // 70: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	79,  // 71: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	79,  // 72: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
-	10,  // 73: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	78,  // 74: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11,  // 75: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	14,  // 76: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	80,  // 77: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	16,  // 78: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	19,  // 79: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	21,  // 80: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	22,  // 81: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	23,  // 82: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	31,  // 83: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	78,  // 84: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	25,  // 85: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	27,  // 86: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	29,  // 87: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	38,  // 88: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	30,  // 89: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	34,  // 90: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	37,  // 91: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	40,  // 92: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	41,  // 93: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	43,  // 94: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	44,  // 95: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	45,  // 96: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	51,  // 97: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	54,  // 98: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	47,  // 99: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	48,  // 100: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	55,  // 101: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	59,  // 102: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 103: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	59,  // 104: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	59,  // 105: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	59,  // 106: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 107: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 108: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 109: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	81,  // 110: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	81,  // 111: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	81,  // 112: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	59,  // 113: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	82,  // 114: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	12,  // 115: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	15,  // 116: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	83,  // 117: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	17,  // 118: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	20,  // 119: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	20,  // 120: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	20,  // 121: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	24,  // 122: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	32,  // 123: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	82,  // 124: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	26,  // 125: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	28,  // 126: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	36,  // 127: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	39,  // 128: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	36,  // 129: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	35,  // 130: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	72,  // 131: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	72,  // 132: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	42,  // 133: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	84,  // 134: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	84,  // 135: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	46,  // 136: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	52,  // 137: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	52,  // 138: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	50,  // 139: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	49,  // 140: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	49,  // 141: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	102, // [102:142] is the sub-list for method output_type
-	62,  // [62:102] is the sub-list for method input_type
-	62,  // [62:62] is the sub-list for extension type_name
-	62,  // [62:62] is the sub-list for extension extendee
-	0,   // [0:62] is the sub-list for field type_name
+	60,  // 41: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
+	57,  // 42: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	33,  // 43: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	69,  // 44: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	69,  // 45: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	72,  // 46: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	57,  // 47: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	72,  // 48: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	18,  // 49: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	18,  // 50: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	18,  // 51: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	69,  // 52: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
+	73,  // 53: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	74,  // 54: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
+	75,  // 55: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	76,  // 56: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	77,  // 57: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	75,  // 58: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	69,  // 59: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	18,  // 60: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	53,  // 61: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	69,  // 62: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	78,  // 63: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,   // 64: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	78,  // 65: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,   // 66: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,   // 67: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,   // 68: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,   // 69: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,   // 70: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	79,  // 71: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	79,  // 72: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	79,  // 73: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10,  // 74: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	78,  // 75: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 76: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	14,  // 77: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	80,  // 78: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	16,  // 79: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	19,  // 80: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	21,  // 81: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	22,  // 82: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	23,  // 83: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	31,  // 84: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	78,  // 85: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	25,  // 86: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	27,  // 87: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	29,  // 88: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	38,  // 89: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	30,  // 90: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	34,  // 91: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	37,  // 92: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	40,  // 93: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	41,  // 94: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	43,  // 95: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	44,  // 96: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	45,  // 97: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	51,  // 98: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	54,  // 99: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	47,  // 100: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	48,  // 101: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	55,  // 102: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	59,  // 103: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 104: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	59,  // 105: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	59,  // 106: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	59,  // 107: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 108: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 109: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 110: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	81,  // 111: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	81,  // 112: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	81,  // 113: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	59,  // 114: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	82,  // 115: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	12,  // 116: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	15,  // 117: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	83,  // 118: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	17,  // 119: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	20,  // 120: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	20,  // 121: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	20,  // 122: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	24,  // 123: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	32,  // 124: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	82,  // 125: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	26,  // 126: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	28,  // 127: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	36,  // 128: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	39,  // 129: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	36,  // 130: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	35,  // 131: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	72,  // 132: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	72,  // 133: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	42,  // 134: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	84,  // 135: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	84,  // 136: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	46,  // 137: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	52,  // 138: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	52,  // 139: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	50,  // 140: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	49,  // 141: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	49,  // 142: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	103, // [103:143] is the sub-list for method output_type
+	63,  // [63:103] is the sub-list for method input_type
+	63,  // [63:63] is the sub-list for extension type_name
+	63,  // [63:63] is the sub-list for extension extendee
+	0,   // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }

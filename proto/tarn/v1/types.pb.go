@@ -2311,8 +2311,8 @@ type Share struct {
 	Origin *ShareOrigin `protobuf:"bytes,260,opt,name=origin,proto3" json:"origin,omitempty"`
 	// Output only, in GetShare: the history that each replica keeps.
 	Histories []*ReplicaHistory `protobuf:"bytes,261,rep,name=histories,proto3" json:"histories,omitempty"`
-	// With tarn:replicas: the zone of the active replica when the share got that spec. Manila's API
-	// shows it in place of availability_zone.
+	// If the share has or had tarn:replicas: the zone in which it was made. Manila's API shows it in place of
+	// availability_zone.
 	HomeZone string `protobuf:"bytes,270,opt,name=home_zone,json=homeZone,proto3" json:"home_zone,omitempty"`
 	// The members of a writable share. Unset for other replication types.
 	Mirror *Mirror `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
@@ -2335,7 +2335,11 @@ type Share struct {
 	// The steps that ReplicateDataset has yet to take, until the share gets a second replica. Operators only.
 	WantedCopy *WantedCopy `protobuf:"bytes,420,opt,name=wanted_copy,json=wantedCopy,proto3" json:"wanted_copy,omitempty"`
 	// Stored only, oldest first: the stays of a member that was renamed, or those of a group's latest former members.
-	Stays         []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
+	Stays []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
+	// The zone in which the share was made; empty for a share from before 0.7.
+	FirstZone string `protobuf:"bytes,490,opt,name=first_zone,json=firstZone,proto3" json:"first_zone,omitempty"`
+	// The access_revision at which the share ceased to be readable. A copy that has not applied it may still serve.
+	ReadableUntil uint64 `protobuf:"varint,491,opt,name=readable_until,json=readableUntil,proto3" json:"readable_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2760,6 +2764,20 @@ func (x *Share) GetStays() []*MemberStay {
 		return x.Stays
 	}
 	return nil
+}
+
+func (x *Share) GetFirstZone() string {
+	if x != nil {
+		return x.FirstZone
+	}
+	return ""
+}
+
+func (x *Share) GetReadableUntil() uint64 {
+	if x != nil {
+		return x.ReadableUntil
+	}
+	return 0
 }
 
 // The part of a ReplicateDatasetRequest that follows the adoption, with the choices of its plan.
@@ -4839,6 +4857,8 @@ type Replica struct {
 	Pins []*Pin `protobuf:"bytes,481,rep,name=pins,proto3" json:"pins,omitempty"`
 	// Set while an evacuation or a failback waits to promote the replica.
 	QueuedPromotion *QueuedPromotion `protobuf:"bytes,482,opt,name=queued_promotion,json=queuedPromotion,proto3" json:"queued_promotion,omitempty"`
+	// Snapshots that were deleted while its host was down, and that it still has to remove.
+	MissedDeletions []*DeletedSnapshot `protobuf:"bytes,490,rep,name=missed_deletions,json=missedDeletions,proto3" json:"missed_deletions,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5226,6 +5246,13 @@ func (x *Replica) GetPins() []*Pin {
 func (x *Replica) GetQueuedPromotion() *QueuedPromotion {
 	if x != nil {
 		return x.QueuedPromotion
+	}
+	return nil
+}
+
+func (x *Replica) GetMissedDeletions() []*DeletedSnapshot {
+	if x != nil {
+		return x.MissedDeletions
 	}
 	return nil
 }
@@ -9640,9 +9667,11 @@ type User struct {
 	// user.
 	FormerName bool `protobuf:"varint,170,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
 	// The lifetime of the token, which a renewal keeps. It is unknown for a token from before 0.7.
-	Ttl           *durationpb.Duration `protobuf:"bytes,480,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ttl *durationpb.Duration `protobuf:"bytes,480,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// The end of the previous token, after a renewal with overlap.
+	FormerTokenEndsAt *timestamppb.Timestamp `protobuf:"bytes,481,opt,name=former_token_ends_at,json=formerTokenEndsAt,proto3" json:"former_token_ends_at,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
@@ -9755,6 +9784,13 @@ func (x *User) GetFormerName() bool {
 func (x *User) GetTtl() *durationpb.Duration {
 	if x != nil {
 		return x.Ttl
+	}
+	return nil
+}
+
+func (x *User) GetFormerTokenEndsAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FormerTokenEndsAt
 	}
 	return nil
 }
@@ -11962,7 +11998,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x14\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -12030,7 +12066,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0fcopy_removed_at\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rcopyRemovedAt\x125\n" +
 	"\vwanted_copy\x18\xa4\x03 \x01(\v2\x13.tarn.v1.WantedCopyR\n" +
 	"wantedCopy\x12*\n" +
-	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x1a;\n" +
+	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12\x1e\n" +
+	"\n" +
+	"first_zone\x18\xea\x03 \x01(\tR\tfirstZone\x12&\n" +
+	"\x0ereadable_until\x18\xeb\x03 \x01(\x04R\rreadableUntil\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -12235,7 +12274,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xf5\x11\n" +
+	"replicated\"\xbb\x12\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -12295,7 +12334,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x10damaged_in_epoch\x18\xc4\x03 \x01(\x04R\x0edamagedInEpoch\x12;\n" +
 	"\rremoval_check\x18\xe0\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
 	"\x04pins\x18\xe1\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x12D\n" +
-	"\x10queued_promotion\x18\xe2\x03 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x0fqueuedPromotion\x1a;\n" +
+	"\x10queued_promotion\x18\xe2\x03 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x0fqueuedPromotion\x12D\n" +
+	"\x10missed_deletions\x18\xea\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x0fmissedDeletions\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
@@ -12774,7 +12814,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tprev_hash\x18\x03 \x01(\fR\bprevHash\x12\x12\n" +
-	"\x04hash\x18\x04 \x01(\fR\x04hash\"\xc3\x03\n" +
+	"\x04hash\x18\x04 \x01(\fR\x04hash\"\x91\x04\n" +
 	"\x04User\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -12795,7 +12835,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\tR\rrevokedReason\x12 \n" +
 	"\vformer_name\x18\xaa\x01 \x01(\bR\n" +
 	"formerName\x12,\n" +
-	"\x03ttl\x18\xe0\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"\xf4\x02\n" +
+	"\x03ttl\x18\xe0\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12L\n" +
+	"\x14former_token_ends_at\x18\xe1\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11formerTokenEndsAt\"\xf4\x02\n" +
 	"\x04Lock\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12$\n" +
@@ -13529,143 +13570,145 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	118, // 93: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
 	119, // 94: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
 	120, // 95: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	138, // 96: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 97: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 98: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	138, // 99: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	138, // 100: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	139, // 101: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	57,  // 102: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 103: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	138, // 104: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 105: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 106: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	39,  // 107: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	104, // 108: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	30,  // 109: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	139, // 110: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	139, // 111: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 112: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	138, // 113: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	60,  // 114: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	138, // 115: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	139, // 116: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	139, // 117: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	138, // 118: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 119: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	138, // 120: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	61,  // 121: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	138, // 122: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	62,  // 123: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	138, // 124: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	138, // 125: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 126: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 127: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	138, // 128: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	64,  // 129: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	67,  // 130: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	138, // 131: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	138, // 132: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	138, // 133: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	103, // 134: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	138, // 135: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	138, // 136: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	138, // 137: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 138: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	127, // 139: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	138, // 140: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	138, // 141: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	138, // 142: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 143: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 144: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 145: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	138, // 146: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	138, // 147: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 148: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	128, // 149: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	138, // 150: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	138, // 151: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 152: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	129, // 153: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	138, // 154: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	80,  // 155: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 156: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 157: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 158: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	138, // 159: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	138, // 160: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	130, // 161: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	65,  // 162: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	138, // 163: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 164: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	138, // 165: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	76,  // 166: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	138, // 167: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	79,  // 168: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	78,  // 169: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	140, // 170: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	138, // 171: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	116, // 172: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	2,   // 173: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	131, // 174: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	138, // 175: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	132, // 176: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	138, // 177: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	138, // 178: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	139, // 179: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	139, // 180: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 181: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	139, // 182: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	50,  // 183: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	90,  // 184: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	133, // 185: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	138, // 186: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	138, // 187: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	138, // 188: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	138, // 189: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	139, // 190: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	24,  // 191: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	138, // 192: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	138, // 193: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	138, // 194: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 195: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	99,  // 196: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 197: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	138, // 198: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 199: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	50,  // 200: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 201: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 202: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	138, // 203: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	102, // 204: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	134, // 205: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	105, // 206: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	135, // 207: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	102, // 208: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	104, // 209: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	139, // 210: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	138, // 211: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	107, // 212: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	138, // 213: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	101, // 214: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	136, // 215: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 216: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	138, // 217: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	137, // 218: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	114, // 219: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	108, // 220: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	138, // 221: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 222: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	138, // 223: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	138, // 224: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	138, // 225: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	139, // 226: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	31,  // 227: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	228, // [228:228] is the sub-list for method output_type
-	228, // [228:228] is the sub-list for method input_type
-	228, // [228:228] is the sub-list for extension type_name
-	228, // [228:228] is the sub-list for extension extendee
-	0,   // [0:228] is the sub-list for field type_name
+	107, // 96: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	138, // 97: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 98: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 99: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	138, // 100: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	138, // 101: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	139, // 102: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	57,  // 103: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 104: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	138, // 105: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 106: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 107: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	39,  // 108: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	104, // 109: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	30,  // 110: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	139, // 111: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	139, // 112: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 113: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	138, // 114: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	60,  // 115: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	138, // 116: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	139, // 117: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	139, // 118: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	138, // 119: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 120: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	138, // 121: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	61,  // 122: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	138, // 123: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	62,  // 124: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	138, // 125: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	138, // 126: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 127: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 128: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	138, // 129: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	64,  // 130: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	67,  // 131: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	138, // 132: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	138, // 133: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	138, // 134: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	103, // 135: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	138, // 136: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	138, // 137: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	138, // 138: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 139: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	127, // 140: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	138, // 141: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	138, // 142: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 143: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 144: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 145: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 146: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	138, // 147: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	138, // 148: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 149: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	128, // 150: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	138, // 151: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	138, // 152: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 153: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	129, // 154: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	138, // 155: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	80,  // 156: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 157: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 158: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 159: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	138, // 160: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	138, // 161: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	130, // 162: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	65,  // 163: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	138, // 164: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 165: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	138, // 166: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	76,  // 167: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	138, // 168: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	79,  // 169: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	78,  // 170: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	140, // 171: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	138, // 172: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	116, // 173: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	2,   // 174: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	131, // 175: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	138, // 176: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	132, // 177: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	138, // 178: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	138, // 179: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	139, // 180: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	139, // 181: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 182: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	139, // 183: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	50,  // 184: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	90,  // 185: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	133, // 186: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	138, // 187: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	138, // 188: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	138, // 189: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	138, // 190: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	139, // 191: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	138, // 192: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	24,  // 193: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	138, // 194: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	138, // 195: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 196: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 197: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	99,  // 198: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 199: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	138, // 200: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 201: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	50,  // 202: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 203: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 204: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	138, // 205: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	102, // 206: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	134, // 207: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	105, // 208: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	135, // 209: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	102, // 210: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	104, // 211: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	139, // 212: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	138, // 213: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	107, // 214: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	138, // 215: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	101, // 216: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	136, // 217: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 218: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	138, // 219: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	137, // 220: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	114, // 221: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	108, // 222: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	138, // 223: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 224: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	138, // 225: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	138, // 226: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	138, // 227: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	139, // 228: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	31,  // 229: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	230, // [230:230] is the sub-list for method output_type
+	230, // [230:230] is the sub-list for method input_type
+	230, // [230:230] is the sub-list for extension type_name
+	230, // [230:230] is the sub-list for extension extendee
+	0,   // [0:230] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }

@@ -1817,6 +1817,7 @@ type Refusal struct {
 	Field         string                 `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	Quota         *v1.QuotaExceeded      `protobuf:"bytes,4,opt,name=quota,proto3" json:"quota,omitempty"`
+	Reason        v1.RefusalReason       `protobuf:"varint,480,opt,name=reason,proto3,enum=tarn.v1.RefusalReason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1877,6 +1878,13 @@ func (x *Refusal) GetQuota() *v1.QuotaExceeded {
 		return x.Quota
 	}
 	return nil
+}
+
+func (x *Refusal) GetReason() v1.RefusalReason {
+	if x != nil {
+		return x.Reason
+	}
+	return v1.RefusalReason(0)
 }
 
 // AuditNote is the proposer's part of an audit record. The state machine adds the sequence number,
@@ -4731,9 +4739,11 @@ type UserRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	User  *v1.User               `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	// SHA-256 of the printed token, hex; empty for certificates.
-	TokenHash     string `protobuf:"bytes,2,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TokenHash string `protobuf:"bytes,2,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	// The hash of the token that ends at user.former_token_ends_at.
+	FormerTokenHash string `protobuf:"bytes,480,opt,name=former_token_hash,json=formerTokenHash,proto3" json:"former_token_hash,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *UserRecord) Reset() {
@@ -4776,6 +4786,13 @@ func (x *UserRecord) GetUser() *v1.User {
 func (x *UserRecord) GetTokenHash() string {
 	if x != nil {
 		return x.TokenHash
+	}
+	return ""
+}
+
+func (x *UserRecord) GetFormerTokenHash() string {
+	if x != nil {
+		return x.FormerTokenHash
 	}
 	return ""
 }
@@ -7904,7 +7921,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xc4+\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/refusals.proto\x1a\x13tarn/v1/types.proto\"\xc4+\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -8036,12 +8053,13 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\breceiver\x18\xb6\x02 \x01(\v2\x11.tarn.v1.ReceiverH\x00R\breceiver\x12:\n" +
 	"\faddress_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\vaddressPool\x12=\n" +
 	"\rshare_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\fshareNetworkB\b\n" +
-	"\x06record\"{\n" +
+	"\x06record\"\xac\x01\n" +
 	"\aRefusal\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x14\n" +
 	"\x05field\x18\x02 \x01(\tR\x05field\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12,\n" +
-	"\x05quota\x18\x04 \x01(\v2\x16.tarn.v1.QuotaExceededR\x05quota\"\x8e\x01\n" +
+	"\x05quota\x18\x04 \x01(\v2\x16.tarn.v1.QuotaExceededR\x05quota\x12/\n" +
+	"\x06reason\x18\xe0\x03 \x01(\x0e2\x16.tarn.v1.RefusalReasonR\x06reason\"\x8e\x01\n" +
 	"\tAuditNote\x12\x1b\n" +
 	"\tobject_id\x18\x01 \x01(\tR\bobjectId\x12\x13\n" +
 	"\x05op_id\x18\x02 \x01(\tR\x04opId\x12\x1d\n" +
@@ -8269,12 +8287,13 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\anode_id\x18\xc8\x01 \x01(\tR\x06nodeId\";\n" +
 	"\x0fRevokeJoinToken\x12\x18\n" +
 	"\x04hash\x18\x01 \x01(\tB\x04\xe0\xe0\x18\x01R\x04hash\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"T\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\x87\x01\n" +
 	"\n" +
 	"UserRecord\x12!\n" +
 	"\x04user\x18\x01 \x01(\v2\r.tarn.v1.UserR\x04user\x12#\n" +
 	"\n" +
-	"token_hash\x18\x02 \x01(\tB\x04\xe0\xe0\x18\x01R\ttokenHash\"h\n" +
+	"token_hash\x18\x02 \x01(\tB\x04\xe0\xe0\x18\x01R\ttokenHash\x121\n" +
+	"\x11former_token_hash\x18\xe0\x03 \x01(\tB\x04\xe0\xe0\x18\x01R\x0fformerTokenHash\"h\n" +
 	"\aPutUser\x12!\n" +
 	"\x04user\x18\x01 \x01(\v2\r.tarn.v1.UserR\x04user\x12#\n" +
 	"\n" +
@@ -8694,39 +8713,40 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*v1.Lock)(nil),               // 117: tarn.v1.Lock
 	(*v1.Receiver)(nil),           // 118: tarn.v1.Receiver
 	(*v1.QuotaExceeded)(nil),      // 119: tarn.v1.QuotaExceeded
-	(*v1.ShareOrigin)(nil),        // 120: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 121: google.protobuf.Duration
-	(v1.Status)(0),                // 122: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 123: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 124: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 125: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 126: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 127: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 128: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 129: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 130: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 131: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 132: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 133: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 134: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 135: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 136: tarn.v1.HostState
-	(*v1.PoolIntegrity)(nil),      // 137: tarn.v1.PoolIntegrity
-	(*v1.UnknownReplica)(nil),     // 138: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 139: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 140: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 141: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 142: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 143: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 144: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 145: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 146: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 147: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 148: tarn.v1.RecoveryGoal
-	(*v1.Pin)(nil),                // 149: tarn.v1.Pin
-	(*v1.Pledging)(nil),           // 150: tarn.v1.Pledging
-	(*v1.RemovalCheck)(nil),       // 151: tarn.v1.RemovalCheck
-	(*v1.QueuedPromotion)(nil),    // 152: tarn.v1.QueuedPromotion
+	(v1.RefusalReason)(0),         // 120: tarn.v1.RefusalReason
+	(*v1.ShareOrigin)(nil),        // 121: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 122: google.protobuf.Duration
+	(v1.Status)(0),                // 123: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 124: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 125: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 126: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 127: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 128: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 129: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 130: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 131: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 132: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 133: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 134: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 135: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 136: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 137: tarn.v1.HostState
+	(*v1.PoolIntegrity)(nil),      // 138: tarn.v1.PoolIntegrity
+	(*v1.UnknownReplica)(nil),     // 139: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 140: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 141: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 142: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 143: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 144: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 145: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 146: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 147: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 148: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 149: tarn.v1.RecoveryGoal
+	(*v1.Pin)(nil),                // 150: tarn.v1.Pin
+	(*v1.Pledging)(nil),           // 151: tarn.v1.Pledging
+	(*v1.RemovalCheck)(nil),       // 152: tarn.v1.RemovalCheck
+	(*v1.QueuedPromotion)(nil),    // 153: tarn.v1.QueuedPromotion
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	102, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
@@ -8822,133 +8842,134 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	103, // 90: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
 	104, // 91: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
 	119, // 92: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	108, // 93: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	109, // 94: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	110, // 95: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	120, // 96: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
-	91,  // 97: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	109, // 98: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	121, // 99: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	102, // 100: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	14,  // 101: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	122, // 102: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	110, // 103: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	92,  // 104: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	110, // 105: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	93,  // 106: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	123, // 107: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	124, // 108: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	121, // 109: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	121, // 110: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	94,  // 111: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	122, // 112: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	125, // 113: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	121, // 114: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	111, // 115: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	95,  // 116: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	126, // 117: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	122, // 118: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	112, // 119: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	117, // 120: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	127, // 121: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	126, // 122: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	117, // 123: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	128, // 124: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	113, // 125: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	114, // 126: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	129, // 127: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	130, // 128: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	115, // 129: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	102, // 130: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	102, // 131: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	116, // 132: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	116, // 133: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	49,  // 134: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	57,  // 135: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	58,  // 136: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	59,  // 137: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	62,  // 138: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	131, // 139: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	60,  // 140: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	61,  // 141: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	122, // 142: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	125, // 143: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	132, // 144: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	133, // 145: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	102, // 146: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	134, // 147: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	135, // 148: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	102, // 149: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	102, // 150: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	122, // 151: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	102, // 152: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	136, // 153: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	136, // 154: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	102, // 155: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	137, // 156: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
-	122, // 157: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	64,  // 158: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	79,  // 159: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	63,  // 160: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	90,  // 161: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
-	0,   // 162: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	138, // 163: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	102, // 164: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	102, // 165: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	139, // 166: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	140, // 167: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	131, // 168: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	69,  // 169: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	121, // 170: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	102, // 171: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	121, // 172: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	108, // 173: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	109, // 174: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	110, // 175: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	111, // 176: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	141, // 177: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	112, // 178: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	113, // 179: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	131, // 180: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	114, // 181: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	49,  // 182: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	142, // 183: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	51,  // 184: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 185: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	77,  // 186: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	115, // 187: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	117, // 188: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	105, // 189: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	107, // 190: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	103, // 191: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	104, // 192: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	142, // 193: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	143, // 194: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	115, // 195: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	144, // 196: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	145, // 197: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	96,  // 198: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	82,  // 199: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	97,  // 200: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	146, // 201: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	147, // 202: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	98,  // 203: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	85,  // 204: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	109, // 205: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	110, // 206: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	148, // 207: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	99,  // 208: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	100, // 209: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
-	149, // 210: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
-	101, // 211: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
-	150, // 212: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
-	151, // 213: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
-	152, // 214: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
-	215, // [215:215] is the sub-list for method output_type
-	215, // [215:215] is the sub-list for method input_type
-	215, // [215:215] is the sub-list for extension type_name
-	215, // [215:215] is the sub-list for extension extendee
-	0,   // [0:215] is the sub-list for field type_name
+	120, // 93: tarn.raft.v1.Refusal.reason:type_name -> tarn.v1.RefusalReason
+	108, // 94: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	109, // 95: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	110, // 96: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	121, // 97: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	91,  // 98: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	109, // 99: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	122, // 100: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	102, // 101: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	14,  // 102: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
+	123, // 103: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	110, // 104: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	92,  // 105: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	110, // 106: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	93,  // 107: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	124, // 108: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	125, // 109: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	122, // 110: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	122, // 111: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	94,  // 112: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	123, // 113: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	126, // 114: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	122, // 115: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	111, // 116: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	95,  // 117: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	127, // 118: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	123, // 119: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	112, // 120: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	117, // 121: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	128, // 122: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	127, // 123: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	117, // 124: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	129, // 125: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	113, // 126: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	114, // 127: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	130, // 128: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	131, // 129: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	115, // 130: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	102, // 131: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	102, // 132: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	116, // 133: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	116, // 134: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	49,  // 135: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	57,  // 136: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	58,  // 137: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	59,  // 138: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	62,  // 139: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	132, // 140: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	60,  // 141: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	61,  // 142: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	123, // 143: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	126, // 144: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	133, // 145: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	134, // 146: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	102, // 147: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	135, // 148: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	136, // 149: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	102, // 150: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	102, // 151: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	123, // 152: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	102, // 153: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	137, // 154: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	137, // 155: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	102, // 156: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	138, // 157: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
+	123, // 158: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	64,  // 159: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	79,  // 160: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	63,  // 161: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	90,  // 162: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
+	0,   // 163: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	139, // 164: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	102, // 165: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	102, // 166: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	140, // 167: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	141, // 168: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	132, // 169: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	69,  // 170: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	122, // 171: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	102, // 172: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	122, // 173: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	108, // 174: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	109, // 175: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	110, // 176: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	111, // 177: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	142, // 178: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	112, // 179: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	113, // 180: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	132, // 181: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	114, // 182: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	49,  // 183: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	143, // 184: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	51,  // 185: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 186: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	77,  // 187: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	115, // 188: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	117, // 189: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	105, // 190: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	107, // 191: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	103, // 192: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	104, // 193: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	143, // 194: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	144, // 195: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	115, // 196: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	145, // 197: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	146, // 198: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	96,  // 199: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	82,  // 200: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	97,  // 201: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	147, // 202: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	148, // 203: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	98,  // 204: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	85,  // 205: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	109, // 206: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	110, // 207: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	149, // 208: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	99,  // 209: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	100, // 210: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
+	150, // 211: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
+	101, // 212: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
+	151, // 213: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
+	152, // 214: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
+	153, // 215: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
+	216, // [216:216] is the sub-list for method output_type
+	216, // [216:216] is the sub-list for method input_type
+	216, // [216:216] is the sub-list for extension type_name
+	216, // [216:216] is the sub-list for extension extendee
+	0,   // [0:216] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }

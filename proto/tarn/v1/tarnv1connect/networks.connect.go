@@ -84,12 +84,16 @@ const (
 
 // AddressPoolServiceClient is a client for the tarn.v1.AddressPoolService service.
 type AddressPoolServiceClient interface {
+	// Creates a pool of service addresses.
 	CreateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
+	// Returns an address pool.
 	GetAddressPool(context.Context, *v1.GetRequest) (*v1.AddressPool, error)
+	// Lists address pools.
 	ListAddressPools(context.Context, *v1.ListNetworksRequest) (*v1.ListAddressPoolsResponse, error)
 	// Replaces every field except id and name. A change that would remove an address that a share uses
 	// is refused.
 	UpdateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
+	// Deletes an address pool that no share and no share type uses.
 	DeleteAddressPool(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 
@@ -193,12 +197,16 @@ func (c *addressPoolServiceClient) DeleteAddressPool(ctx context.Context, req *v
 
 // AddressPoolServiceHandler is an implementation of the tarn.v1.AddressPoolService service.
 type AddressPoolServiceHandler interface {
+	// Creates a pool of service addresses.
 	CreateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
+	// Returns an address pool.
 	GetAddressPool(context.Context, *v1.GetRequest) (*v1.AddressPool, error)
+	// Lists address pools.
 	ListAddressPools(context.Context, *v1.ListNetworksRequest) (*v1.ListAddressPoolsResponse, error)
 	// Replaces every field except id and name. A change that would remove an address that a share uses
 	// is refused.
 	UpdateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
+	// Deletes an address pool that no share and no share type uses.
 	DeleteAddressPool(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 
@@ -282,16 +290,23 @@ func (UnimplementedAddressPoolServiceHandler) DeleteAddressPool(context.Context,
 
 // ShareNetworkServiceClient is a client for the tarn.v1.ShareNetworkService service.
 type ShareNetworkServiceClient interface {
+	// Creates a share network.
 	CreateShareNetwork(context.Context, *v1.CreateShareNetworkRequest) (*v1.ShareNetwork, error)
+	// Returns a share network with its subnets.
 	GetShareNetwork(context.Context, *v1.GetRequest) (*v1.ShareNetwork, error)
+	// Lists share networks.
 	ListShareNetworks(context.Context, *v1.ListNetworksRequest) (*v1.ListShareNetworksResponse, error)
+	// Changes a share network's name or description.
 	UpdateShareNetwork(context.Context, *v1.UpdateShareNetworkRequest) (*v1.ShareNetwork, error)
+	// Deletes a share network that no share uses.
 	DeleteShareNetwork(context.Context, *v1.GetRequest) (*v1.Empty, error)
-	// Operators only: a subnet gives access to a VLAN.
+	// Adds a subnet to a share network. Operators only: a subnet gives access to a VLAN.
 	AddSubnet(context.Context, *v1.AddSubnetRequest) (*v1.ShareNetwork, error)
+	// Removes a subnet that no replica uses.
 	RemoveSubnet(context.Context, *v1.RemoveSubnetRequest) (*v1.ShareNetwork, error)
-	// Operators only, like the next two methods.
+	// Returns a share server.
 	GetShareServer(context.Context, *v1.GetRequest) (*v1.ShareServer, error)
+	// Lists share servers.
 	ListShareServers(context.Context, *v1.ListNetworksRequest) (*v1.ListShareServersResponse, error)
 	// A share server is deleted together with its last replica, so this method always fails for an
 	// existing server, and the error lists its replicas.
@@ -478,16 +493,23 @@ func (c *shareNetworkServiceClient) DeleteShareServer(ctx context.Context, req *
 
 // ShareNetworkServiceHandler is an implementation of the tarn.v1.ShareNetworkService service.
 type ShareNetworkServiceHandler interface {
+	// Creates a share network.
 	CreateShareNetwork(context.Context, *v1.CreateShareNetworkRequest) (*v1.ShareNetwork, error)
+	// Returns a share network with its subnets.
 	GetShareNetwork(context.Context, *v1.GetRequest) (*v1.ShareNetwork, error)
+	// Lists share networks.
 	ListShareNetworks(context.Context, *v1.ListNetworksRequest) (*v1.ListShareNetworksResponse, error)
+	// Changes a share network's name or description.
 	UpdateShareNetwork(context.Context, *v1.UpdateShareNetworkRequest) (*v1.ShareNetwork, error)
+	// Deletes a share network that no share uses.
 	DeleteShareNetwork(context.Context, *v1.GetRequest) (*v1.Empty, error)
-	// Operators only: a subnet gives access to a VLAN.
+	// Adds a subnet to a share network. Operators only: a subnet gives access to a VLAN.
 	AddSubnet(context.Context, *v1.AddSubnetRequest) (*v1.ShareNetwork, error)
+	// Removes a subnet that no replica uses.
 	RemoveSubnet(context.Context, *v1.RemoveSubnetRequest) (*v1.ShareNetwork, error)
-	// Operators only, like the next two methods.
+	// Returns a share server.
 	GetShareServer(context.Context, *v1.GetRequest) (*v1.ShareServer, error)
+	// Lists share servers.
 	ListShareServers(context.Context, *v1.ListNetworksRequest) (*v1.ListShareServersResponse, error)
 	// A share server is deleted together with its last replica, so this method always fails for an
 	// existing server, and the error lists its replicas.

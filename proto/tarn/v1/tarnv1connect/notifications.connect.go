@@ -49,11 +49,14 @@ const (
 
 // NotificationServiceClient is a client for the tarn.v1.NotificationService service.
 type NotificationServiceClient interface {
+	// Adds a destination of notifications.
 	AddReceiver(context.Context, *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error)
+	// Lists the destinations of notifications, without their secrets.
 	ListReceivers(context.Context, *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error)
 	// Sends one test message from the leader, without retries. Fails with FAILED_PRECONDITION and the
 	// cause if the receiver does not accept it.
 	TestReceiver(context.Context, *v1.ReceiverRequest) (*v1.Empty, error)
+	// Removes a destination of notifications.
 	DeleteReceiver(context.Context, *v1.ReceiverRequest) (*v1.Empty, error)
 }
 
@@ -141,11 +144,14 @@ func (c *notificationServiceClient) DeleteReceiver(ctx context.Context, req *v1.
 
 // NotificationServiceHandler is an implementation of the tarn.v1.NotificationService service.
 type NotificationServiceHandler interface {
+	// Adds a destination of notifications.
 	AddReceiver(context.Context, *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error)
+	// Lists the destinations of notifications, without their secrets.
 	ListReceivers(context.Context, *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error)
 	// Sends one test message from the leader, without retries. Fails with FAILED_PRECONDITION and the
 	// cause if the receiver does not accept it.
 	TestReceiver(context.Context, *v1.ReceiverRequest) (*v1.Empty, error)
+	// Removes a destination of notifications.
 	DeleteReceiver(context.Context, *v1.ReceiverRequest) (*v1.Empty, error)
 }
 

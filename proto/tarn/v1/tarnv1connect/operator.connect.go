@@ -146,40 +146,48 @@ const (
 type HostServiceClient interface {
 	// Returns a host by id or name.
 	GetHost(context.Context, *v1.GetRequest) (*v1.Host, error)
+	// Lists storage hosts by name.
 	ListHosts(context.Context, *v1.ListHostsRequest) (*v1.ListHostsResponse, error)
+	// Lets a host take new replicas again, and ends its drain.
 	EnableHost(context.Context, *v1.GetRequest) (*v1.Host, error)
 	// Stops the placement of new replicas on the host. Existing replicas stay.
 	DisableHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
-	// Stops the placement of new replicas on the host and moves its replicas elsewhere, the active ones
-	// by planned promotion.
+	// Stops the placement of new replicas on the host and moves its replicas elsewhere, the active ones by planned
+	// promotion. Done when GetHost shows a replica_count of 0.
 	DrainHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
 	// Returns, for each share that the host serves, the expected result of a forced failover. It changes
 	// nothing.
 	PreviewFailover(context.Context, *v1.PreviewFailoverRequest) (*v1.PreviewFailoverResponse, error)
-	// Fails the shares of a lost host over. Call it with dry_run for the plan, and then with the plan's
-	// consents. It begins one forced promotion for each consent, with the caller's rights, and does not
-	// wait for them; see GetPromotion. FAILED_PRECONDITION while the host reports and has its pools.
+	// Fails the shares of a lost host over. Call it with dry_run for the plan, and then with the plan's consents. It
+	// begins one forced promotion for each consent, with the caller's rights, and does not wait for them; see
+	// GetPromotion. FAILED_PRECONDITION while the host reports and has its pools. Done when GetPromotion has
+	// ended_at for each consent.
 	FailOverHost(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
-	// FailOverHost for all hosts of the zone that id names. No replica in that zone takes over. With dry_run
-	// it also answers while the zone lives.
+	// FailOverHost for all hosts of the zone that id names. No replica in that zone takes over. With dry_run it also
+	// answers while the zone lives. Done when GetPromotion has ended_at for each consent.
 	FailOverZone(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
-	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated.
-	// The copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them.
+	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated. The
+	// copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them. Done when a
+	// request with the answer's moves shows none as queued or running.
 	Evacuate(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
-	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned
-	// promotions. Hosts that are up are no longer marked as evacuated.
+	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned promotions.
+	// Hosts that are up are no longer marked as evacuated. Done when a request with the answer's moves shows none as
+	// queued or running.
 	FailBack(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
-	// Moves copies from full pools to empty ones, and out of zones that they had to share. The leader
-	// completes the moves that have begun.
+	// Moves copies from full pools to empty ones, and out of zones that they had to share. The leader completes the
+	// moves that have begun. Done when a request with the answer's moves shows none as queued or running.
 	Rebalance(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
-	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and
-	// EnableHost stops it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all
-	// control-plane nodes know this method.
+	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and EnableHost stops
+	// it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all control-plane nodes know this
+	// method. Done when GetHost shows a replica_count of 0.
 	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
 	// Removes a host that has no replicas and will not come back.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
+	// Lists the pools of all hosts by their full names.
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
+	// Lists the zones in which shares can be made.
 	ListAvailabilityZones(context.Context, *v1.ListAvailabilityZonesRequest) (*v1.ListAvailabilityZonesResponse, error)
+	// Lists the zones with their state.
 	ListZones(context.Context, *v1.ListZonesRequest) (*v1.ListZonesResponse, error)
 }
 
@@ -461,40 +469,48 @@ func (c *hostServiceClient) ListZones(ctx context.Context, req *v1.ListZonesRequ
 type HostServiceHandler interface {
 	// Returns a host by id or name.
 	GetHost(context.Context, *v1.GetRequest) (*v1.Host, error)
+	// Lists storage hosts by name.
 	ListHosts(context.Context, *v1.ListHostsRequest) (*v1.ListHostsResponse, error)
+	// Lets a host take new replicas again, and ends its drain.
 	EnableHost(context.Context, *v1.GetRequest) (*v1.Host, error)
 	// Stops the placement of new replicas on the host. Existing replicas stay.
 	DisableHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
-	// Stops the placement of new replicas on the host and moves its replicas elsewhere, the active ones
-	// by planned promotion.
+	// Stops the placement of new replicas on the host and moves its replicas elsewhere, the active ones by planned
+	// promotion. Done when GetHost shows a replica_count of 0.
 	DrainHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
 	// Returns, for each share that the host serves, the expected result of a forced failover. It changes
 	// nothing.
 	PreviewFailover(context.Context, *v1.PreviewFailoverRequest) (*v1.PreviewFailoverResponse, error)
-	// Fails the shares of a lost host over. Call it with dry_run for the plan, and then with the plan's
-	// consents. It begins one forced promotion for each consent, with the caller's rights, and does not
-	// wait for them; see GetPromotion. FAILED_PRECONDITION while the host reports and has its pools.
+	// Fails the shares of a lost host over. Call it with dry_run for the plan, and then with the plan's consents. It
+	// begins one forced promotion for each consent, with the caller's rights, and does not wait for them; see
+	// GetPromotion. FAILED_PRECONDITION while the host reports and has its pools. Done when GetPromotion has
+	// ended_at for each consent.
 	FailOverHost(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
-	// FailOverHost for all hosts of the zone that id names. No replica in that zone takes over. With dry_run
-	// it also answers while the zone lives.
+	// FailOverHost for all hosts of the zone that id names. No replica in that zone takes over. With dry_run it also
+	// answers while the zone lives. Done when GetPromotion has ended_at for each consent.
 	FailOverZone(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
-	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated.
-	// The copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them.
+	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated. The
+	// copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them. Done when a
+	// request with the answer's moves shows none as queued or running.
 	Evacuate(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
-	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned
-	// promotions. Hosts that are up are no longer marked as evacuated.
+	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned promotions.
+	// Hosts that are up are no longer marked as evacuated. Done when a request with the answer's moves shows none as
+	// queued or running.
 	FailBack(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
-	// Moves copies from full pools to empty ones, and out of zones that they had to share. The leader
-	// completes the moves that have begun.
+	// Moves copies from full pools to empty ones, and out of zones that they had to share. The leader completes the
+	// moves that have begun. Done when a request with the answer's moves shows none as queued or running.
 	Rebalance(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
-	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and
-	// EnableHost stops it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all
-	// control-plane nodes know this method.
+	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and EnableHost stops
+	// it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all control-plane nodes know this
+	// method. Done when GetHost shows a replica_count of 0.
 	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
 	// Removes a host that has no replicas and will not come back.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
+	// Lists the pools of all hosts by their full names.
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
+	// Lists the zones in which shares can be made.
 	ListAvailabilityZones(context.Context, *v1.ListAvailabilityZonesRequest) (*v1.ListAvailabilityZonesResponse, error)
+	// Lists the zones with their state.
 	ListZones(context.Context, *v1.ListZonesRequest) (*v1.ListZonesResponse, error)
 }
 
@@ -712,11 +728,14 @@ func (UnimplementedHostServiceHandler) ListZones(context.Context, *v1.ListZonesR
 type OperatorServiceClient interface {
 	// Returns the cluster's status. Any authenticated role.
 	GetStatus(context.Context, *v1.GetStatusRequest) (*v1.ClusterStatus, error)
+	// Lists the control-plane nodes.
 	ListRaftServers(context.Context, *v1.ListRaftServersRequest) (*v1.ListRaftServersResponse, error)
-	// Adds a server as a non-voter. The leader makes it a voter when it has caught up. Roles: operator,
-	// control.
+	// Adds a server as a non-voter. The leader makes it a voter when it has caught up. Roles: operator, control.
+	// Done when ListRaftServers shows it as a voter.
 	AddRaftServer(context.Context, *v1.AddRaftServerRequest) (*v1.ListRaftServersResponse, error)
+	// Removes a node from the control plane.
 	RemoveRaftServer(context.Context, *v1.RemoveRaftServerRequest) (*v1.ListRaftServersResponse, error)
+	// Creates a token with which one machine or person gets a certificate.
 	CreateJoinToken(context.Context, *v1.CreateJoinTokenRequest) (*v1.CreateJoinTokenResponse, error)
 	// Lists the tokens that have not expired, without their secrets.
 	ListJoinTokens(context.Context, *v1.ListJoinTokensRequest) (*v1.ListJoinTokensResponse, error)
@@ -731,8 +750,9 @@ type OperatorServiceClient interface {
 	ListAuditRecords(context.Context, *v1.ListAuditRecordsRequest) (*v1.ListAuditRecordsResponse, error)
 	// Creates a user who authenticates with a bearer token instead of a certificate.
 	CreateUser(context.Context, *v1.CreateUserRequest) (*v1.CreateUserResponse, error)
+	// Lists users and revoked certificates by id.
 	ListUsers(context.Context, *v1.ListUsersRequest) (*v1.ListUsersResponse, error)
-	// Gives a user a new token and a new expiry time. The previous token becomes invalid.
+	// Gives a user a new token and a new expiry time. The previous token ends at once, or after the overlap.
 	RenewUser(context.Context, *v1.RenewUserRequest) (*v1.CreateUserResponse, error)
 	// Returns whether the policy allows a user or role to take an action, and which rule decides.
 	TestPolicy(context.Context, *v1.TestPolicyRequest) (*v1.TestPolicyResponse, error)
@@ -746,18 +766,18 @@ type OperatorServiceClient interface {
 	Hello(context.Context, *v1.HelloRequest) (*v1.HelloResponse, error)
 	// Returns the state of the gossip ring's keys on all members. The leader answers.
 	GetGossipKeys(context.Context, *v1.GetGossipKeysRequest) (*v1.GossipKeys, error)
-	// Begins a key rotation: a new key is added, then used, then the other keys are retired. Each step
-	// starts when all members have confirmed the previous one. A rotation that is already under way
-	// continues.
+	// Begins a key rotation: a new key is added, then used, then the other keys are retired. Each step starts when
+	// all members have confirmed the previous one. A rotation that is already under way continues. Done when
+	// GetGossipKeys shows a single key.
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
 	// Exchanges the ring's keys and roster between control-plane nodes. Role: control.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
 	// Returns the local state of the node that receives the call. It works without a leader. Roles:
 	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
-	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other
-	// server is off. It changes nothing while the other node answers, or if the cluster does not have
-	// exactly two nodes.
+	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other server is off. It
+	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. Done when
+	// GetStatus names a leader.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
@@ -1119,11 +1139,14 @@ func (c *operatorServiceClient) TakeOver(ctx context.Context, req *v1.TakeOverRe
 type OperatorServiceHandler interface {
 	// Returns the cluster's status. Any authenticated role.
 	GetStatus(context.Context, *v1.GetStatusRequest) (*v1.ClusterStatus, error)
+	// Lists the control-plane nodes.
 	ListRaftServers(context.Context, *v1.ListRaftServersRequest) (*v1.ListRaftServersResponse, error)
-	// Adds a server as a non-voter. The leader makes it a voter when it has caught up. Roles: operator,
-	// control.
+	// Adds a server as a non-voter. The leader makes it a voter when it has caught up. Roles: operator, control.
+	// Done when ListRaftServers shows it as a voter.
 	AddRaftServer(context.Context, *v1.AddRaftServerRequest) (*v1.ListRaftServersResponse, error)
+	// Removes a node from the control plane.
 	RemoveRaftServer(context.Context, *v1.RemoveRaftServerRequest) (*v1.ListRaftServersResponse, error)
+	// Creates a token with which one machine or person gets a certificate.
 	CreateJoinToken(context.Context, *v1.CreateJoinTokenRequest) (*v1.CreateJoinTokenResponse, error)
 	// Lists the tokens that have not expired, without their secrets.
 	ListJoinTokens(context.Context, *v1.ListJoinTokensRequest) (*v1.ListJoinTokensResponse, error)
@@ -1138,8 +1161,9 @@ type OperatorServiceHandler interface {
 	ListAuditRecords(context.Context, *v1.ListAuditRecordsRequest) (*v1.ListAuditRecordsResponse, error)
 	// Creates a user who authenticates with a bearer token instead of a certificate.
 	CreateUser(context.Context, *v1.CreateUserRequest) (*v1.CreateUserResponse, error)
+	// Lists users and revoked certificates by id.
 	ListUsers(context.Context, *v1.ListUsersRequest) (*v1.ListUsersResponse, error)
-	// Gives a user a new token and a new expiry time. The previous token becomes invalid.
+	// Gives a user a new token and a new expiry time. The previous token ends at once, or after the overlap.
 	RenewUser(context.Context, *v1.RenewUserRequest) (*v1.CreateUserResponse, error)
 	// Returns whether the policy allows a user or role to take an action, and which rule decides.
 	TestPolicy(context.Context, *v1.TestPolicyRequest) (*v1.TestPolicyResponse, error)
@@ -1153,18 +1177,18 @@ type OperatorServiceHandler interface {
 	Hello(context.Context, *v1.HelloRequest) (*v1.HelloResponse, error)
 	// Returns the state of the gossip ring's keys on all members. The leader answers.
 	GetGossipKeys(context.Context, *v1.GetGossipKeysRequest) (*v1.GossipKeys, error)
-	// Begins a key rotation: a new key is added, then used, then the other keys are retired. Each step
-	// starts when all members have confirmed the previous one. A rotation that is already under way
-	// continues.
+	// Begins a key rotation: a new key is added, then used, then the other keys are retired. Each step starts when
+	// all members have confirmed the previous one. A rotation that is already under way continues. Done when
+	// GetGossipKeys shows a single key.
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
 	// Exchanges the ring's keys and roster between control-plane nodes. Role: control.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
 	// Returns the local state of the node that receives the call. It works without a leader. Roles:
 	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
-	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other
-	// server is off. It changes nothing while the other node answers, or if the cluster does not have
-	// exactly two nodes.
+	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other server is off. It
+	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. Done when
+	// GetStatus names a leader.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
@@ -1440,6 +1464,7 @@ func (UnimplementedOperatorServiceHandler) TakeOver(context.Context, *v1.TakeOve
 
 // JoinServiceClient is a client for the tarn.v1.JoinService service.
 type JoinServiceClient interface {
+	// Exchanges a join token for a certificate.
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
 	// Renew issues a new certificate for the caller's identity, to be called before the old one expires.
 	// Any authenticated role.
@@ -1516,6 +1541,7 @@ func (c *joinServiceClient) RenewEnded(ctx context.Context, req *v1.RenewEndedRe
 
 // JoinServiceHandler is an implementation of the tarn.v1.JoinService service.
 type JoinServiceHandler interface {
+	// Exchanges a join token for a certificate.
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
 	// Renew issues a new certificate for the caller's identity, to be called before the old one expires.
 	// Any authenticated role.

@@ -312,17 +312,23 @@ const (
 
 // ShareTypeServiceClient is a client for the tarn.v1.ShareTypeService service.
 type ShareTypeServiceClient interface {
-	// Operators only. driver_handles_share_servers is required among the extra specs.
+	// Creates a share type. Operators only. driver_handles_share_servers is required among the extra specs.
 	CreateShareType(context.Context, *v1.CreateShareTypeRequest) (*v1.ShareType, error)
 	// Returns a share type by id or name.
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
+	// Lists the share types that the project may use.
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
+	// Changes a share type's name, description or visibility. Its shares show the new name.
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
-	// Refused while shares of the type exist.
+	// Deletes a share type. Refused while shares of the type exist.
 	DeleteShareType(context.Context, *v1.GetRequest) (*v1.Empty, error)
+	// Sets extra specs of a share type. Existing shares keep theirs until ApplyShareType.
 	SetExtraSpecs(context.Context, *v1.SetExtraSpecsRequest) (*v1.ShareType, error)
+	// Removes extra specs from a share type. Existing shares keep theirs until ApplyShareType.
 	UnsetExtraSpecs(context.Context, *v1.UnsetExtraSpecsRequest) (*v1.ShareType, error)
+	// Lets a project use a private share type.
 	AddProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
+	// Takes a private share type away from a project.
 	RemoveProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
 	// Operators only. Returns the changes that SetShareSpecs with follow_type would make to the type's
 	// shares, and the obstacles to them.
@@ -528,17 +534,23 @@ func (c *shareTypeServiceClient) ApplyShareType(ctx context.Context, req *v1.App
 
 // ShareTypeServiceHandler is an implementation of the tarn.v1.ShareTypeService service.
 type ShareTypeServiceHandler interface {
-	// Operators only. driver_handles_share_servers is required among the extra specs.
+	// Creates a share type. Operators only. driver_handles_share_servers is required among the extra specs.
 	CreateShareType(context.Context, *v1.CreateShareTypeRequest) (*v1.ShareType, error)
 	// Returns a share type by id or name.
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
+	// Lists the share types that the project may use.
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
+	// Changes a share type's name, description or visibility. Its shares show the new name.
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
-	// Refused while shares of the type exist.
+	// Deletes a share type. Refused while shares of the type exist.
 	DeleteShareType(context.Context, *v1.GetRequest) (*v1.Empty, error)
+	// Sets extra specs of a share type. Existing shares keep theirs until ApplyShareType.
 	SetExtraSpecs(context.Context, *v1.SetExtraSpecsRequest) (*v1.ShareType, error)
+	// Removes extra specs from a share type. Existing shares keep theirs until ApplyShareType.
 	UnsetExtraSpecs(context.Context, *v1.UnsetExtraSpecsRequest) (*v1.ShareType, error)
+	// Lets a project use a private share type.
 	AddProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
+	// Takes a private share type away from a project.
 	RemoveProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
 	// Operators only. Returns the changes that SetShareSpecs with follow_type would make to the type's
 	// shares, and the obstacles to them.
@@ -700,44 +712,57 @@ func (UnimplementedShareTypeServiceHandler) ApplyShareType(context.Context, *v1.
 
 // ShareServiceClient is a client for the tarn.v1.ShareService service.
 type ShareServiceClient interface {
-	// Places the first replica at once; FAILED_PRECONDITION with PlacementFailure when no pool fits.
+	// Creates a share: empty, or from a snapshot or an earlier state of another. Places the first replica at once;
+	// FAILED_PRECONDITION with PlacementFailure when no pool fits. Done when GetShare shows STATUS_AVAILABLE, or an
+	// error status.
 	CreateShare(context.Context, *v1.CreateShareRequest) (*v1.Share, error)
+	// Returns a share, with its export locations and whether it is served.
 	GetShare(context.Context, *v1.GetRequest) (*v1.Share, error)
+	// Lists, searches and sorts shares.
 	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
+	// Changes a share's name, description or visibility.
 	UpdateShare(context.Context, *v1.UpdateShareRequest) (*v1.Share, error)
 	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
-	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica.
+	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica. Done when GetShare
+	// answers NOT_FOUND.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
-	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas,
-	// snapshots, rules and quota until scheduled_to_be_deleted_at; then all of these are deleted.
+	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas, snapshots, rules
+	// and quota until scheduled_to_be_deleted_at; then all of these are deleted. Done when GetShare shows
+	// ACCESS_RULES_STATUS_ACTIVE.
 	SoftDeleteShare(context.Context, *v1.SoftDeleteShareRequest) (*v1.Share, error)
-	// Undoes SoftDeleteShare.
+	// Undoes SoftDeleteShare. Done when GetShare shows ACCESS_RULES_STATUS_ACTIVE.
 	RestoreShare(context.Context, *v1.GetRequest) (*v1.Share, error)
-	// Reverts the share to its latest snapshot, or to a point in time. Its status is reverting, then
-	// available. Clients have to mount it again. Newer data are kept aside on each replica (see
-	// ListDivergentCopies).
+	// Reverts the share to its latest snapshot, or to a point in time. Its status is reverting, then available.
+	// Clients have to mount it again. Newer data are kept aside on each replica (see ListDivergentCopies). Done when
+	// GetShare shows STATUS_AVAILABLE, or an error status.
 	RevertShare(context.Context, *v1.RevertShareRequest) (*v1.Share, error)
+	// Increases the share's size. Done when GetShare shows STATUS_AVAILABLE, or an error status.
 	ExtendShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
-	// Reduces the share's size. If the data would no longer fit, the agent refuses: the size stays, and
-	// the status becomes shrinking_possible_data_loss_error.
+	// Reduces the share's size. If the data would no longer fit, the agent refuses: the size stays, and the status
+	// becomes shrinking_possible_data_loss_error. Done when GetShare shows STATUS_AVAILABLE, or an error status.
 	ShrinkShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
+	// Sets keys of a share's metadata.
 	SetShareMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Share, error)
+	// Removes keys from a share's metadata.
 	UnsetShareMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Share, error)
-	// Operators only. Adopts an existing dataset with its snapshots as the active replica of a new
-	// share. The status is MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR.
+	// Operators only. Adopts an existing dataset with its snapshots as the active replica of a new share. The status
+	// is MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR. Done when GetShare shows STATUS_AVAILABLE, or an error
+	// status.
 	ManageShare(context.Context, *v1.ManageShareRequest) (*v1.Share, error)
 	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
 	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes
-	// a copy on another host. Each call takes the steps that are possible now, with the caller's rights:
-	// repeat it with the response's request until the response has a replica.
+	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes a copy on
+	// another host. Each call takes the steps that are possible now, with the caller's rights: repeat it with the
+	// response's request until the response has a replica. Done when GetReplica shows STATUS_AVAILABLE and
+	// REPLICA_STATE_IN_SYNC.
 	ReplicateDataset(context.Context, *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error)
-	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata
-	// are removed from it. FAILED_PRECONDITION while the share has other replicas or snapshots.
+	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata are removed
+	// from it. FAILED_PRECONDITION while the share has other replicas or snapshots. Done when GetShare answers
+	// NOT_FOUND.
 	UnmanageShare(context.Context, *v1.UnmanageShareRequest) (*v1.Share, error)
-	// Operators only.
+	// Overwrites a share's status. Operators only.
 	ResetShareStatus(context.Context, *v1.ResetStatusRequest) (*v1.Share, error)
 	// Acknowledges the data loss of a forced promotion, which removes it from Share.losses.
 	AcknowledgeLoss(context.Context, *v1.AcknowledgeLossRequest) (*v1.Share, error)
@@ -1122,44 +1147,57 @@ func (c *shareServiceClient) GetShareHistory(ctx context.Context, req *v1.GetSha
 
 // ShareServiceHandler is an implementation of the tarn.v1.ShareService service.
 type ShareServiceHandler interface {
-	// Places the first replica at once; FAILED_PRECONDITION with PlacementFailure when no pool fits.
+	// Creates a share: empty, or from a snapshot or an earlier state of another. Places the first replica at once;
+	// FAILED_PRECONDITION with PlacementFailure when no pool fits. Done when GetShare shows STATUS_AVAILABLE, or an
+	// error status.
 	CreateShare(context.Context, *v1.CreateShareRequest) (*v1.Share, error)
+	// Returns a share, with its export locations and whether it is served.
 	GetShare(context.Context, *v1.GetRequest) (*v1.Share, error)
+	// Lists, searches and sorts shares.
 	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
+	// Changes a share's name, description or visibility.
 	UpdateShare(context.Context, *v1.UpdateShareRequest) (*v1.Share, error)
 	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
-	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica.
+	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica. Done when GetShare
+	// answers NOT_FOUND.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
-	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas,
-	// snapshots, rules and quota until scheduled_to_be_deleted_at; then all of these are deleted.
+	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas, snapshots, rules
+	// and quota until scheduled_to_be_deleted_at; then all of these are deleted. Done when GetShare shows
+	// ACCESS_RULES_STATUS_ACTIVE.
 	SoftDeleteShare(context.Context, *v1.SoftDeleteShareRequest) (*v1.Share, error)
-	// Undoes SoftDeleteShare.
+	// Undoes SoftDeleteShare. Done when GetShare shows ACCESS_RULES_STATUS_ACTIVE.
 	RestoreShare(context.Context, *v1.GetRequest) (*v1.Share, error)
-	// Reverts the share to its latest snapshot, or to a point in time. Its status is reverting, then
-	// available. Clients have to mount it again. Newer data are kept aside on each replica (see
-	// ListDivergentCopies).
+	// Reverts the share to its latest snapshot, or to a point in time. Its status is reverting, then available.
+	// Clients have to mount it again. Newer data are kept aside on each replica (see ListDivergentCopies). Done when
+	// GetShare shows STATUS_AVAILABLE, or an error status.
 	RevertShare(context.Context, *v1.RevertShareRequest) (*v1.Share, error)
+	// Increases the share's size. Done when GetShare shows STATUS_AVAILABLE, or an error status.
 	ExtendShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
-	// Reduces the share's size. If the data would no longer fit, the agent refuses: the size stays, and
-	// the status becomes shrinking_possible_data_loss_error.
+	// Reduces the share's size. If the data would no longer fit, the agent refuses: the size stays, and the status
+	// becomes shrinking_possible_data_loss_error. Done when GetShare shows STATUS_AVAILABLE, or an error status.
 	ShrinkShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
+	// Sets keys of a share's metadata.
 	SetShareMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Share, error)
+	// Removes keys from a share's metadata.
 	UnsetShareMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Share, error)
-	// Operators only. Adopts an existing dataset with its snapshots as the active replica of a new
-	// share. The status is MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR.
+	// Operators only. Adopts an existing dataset with its snapshots as the active replica of a new share. The status
+	// is MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR. Done when GetShare shows STATUS_AVAILABLE, or an error
+	// status.
 	ManageShare(context.Context, *v1.ManageShareRequest) (*v1.Share, error)
 	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
 	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes
-	// a copy on another host. Each call takes the steps that are possible now, with the caller's rights:
-	// repeat it with the response's request until the response has a replica.
+	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes a copy on
+	// another host. Each call takes the steps that are possible now, with the caller's rights: repeat it with the
+	// response's request until the response has a replica. Done when GetReplica shows STATUS_AVAILABLE and
+	// REPLICA_STATE_IN_SYNC.
 	ReplicateDataset(context.Context, *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error)
-	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata
-	// are removed from it. FAILED_PRECONDITION while the share has other replicas or snapshots.
+	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata are removed
+	// from it. FAILED_PRECONDITION while the share has other replicas or snapshots. Done when GetShare answers
+	// NOT_FOUND.
 	UnmanageShare(context.Context, *v1.UnmanageShareRequest) (*v1.Share, error)
-	// Operators only.
+	// Overwrites a share's status. Operators only.
 	ResetShareStatus(context.Context, *v1.ResetStatusRequest) (*v1.Share, error)
 	// Acknowledges the data loss of a forced promotion, which removes it from Share.losses.
 	AcknowledgeLoss(context.Context, *v1.AcknowledgeLossRequest) (*v1.Share, error)
@@ -1456,14 +1494,17 @@ func (UnimplementedShareServiceHandler) GetShareHistory(context.Context, *v1.Get
 
 // ReplicaServiceClient is a client for the tarn.v1.ReplicaService service.
 type ReplicaServiceClient interface {
+	// Adds a copy to a share. Done when GetReplica shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	CreateReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Replica, error)
+	// Returns a replica, with its lag and its running transfer.
 	GetReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
+	// Lists replicas.
 	ListReplicas(context.Context, *v1.ListReplicasRequest) (*v1.ListReplicasResponse, error)
-	// Makes a replica the active one. A planned promotion loses nothing; both sides are read-only
-	// between demotion and activation. With force it starts the same way, but if it cannot finish, it
-	// continues without the active replica after that replica's lease has expired, and reports the loss.
-	// If the consent does not cover the expected loss, the call fails with FAILED_PRECONDITION and
-	// nothing is stopped. A replica that is already active is returned unchanged.
+	// Makes a replica the active one. A planned promotion loses nothing; both sides are read-only between demotion
+	// and activation. With force it starts the same way, but if it cannot finish, it continues without the active
+	// replica after that replica's lease has expired, and reports the loss. If the consent does not cover the
+	// expected loss, the call fails with FAILED_PRECONDITION and nothing is stopped. A replica that is already
+	// active is returned unchanged. Done when GetPromotion has ended_at, and GetReplica shows STATUS_AVAILABLE.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
 	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
 	// nothing.
@@ -1473,55 +1514,65 @@ type ReplicaServiceClient interface {
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
 	// Lists the newest 16 promotions of a share, the newest first.
 	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
-	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes
-	// again under a new epoch.
+	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes again under a
+	// new epoch. Done when GetShare shows the share as served.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
-	// Operators only.
+	// Makes a copy compare itself with the active replica, and catch up. Operators only. Done when GetReplica shows
+	// STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	ResyncReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
+	// Overwrites a replica's status.
 	ResetReplicaStatus(context.Context, *v1.ResetStatusRequest) (*v1.Replica, error)
+	// Overwrites the replica_state of a copy, until the leader replaces it with the measured one.
 	ResetReplicaState(context.Context, *v1.ResetReplicaStateRequest) (*v1.Replica, error)
-	// Deletes a replica, but never the last active one, even with force. With force (operators only) it
-	// does not wait for the host.
+	// Deletes a replica, but never the last active one, even with force. With force (operators only) it does not
+	// wait for the host. Done when GetReplica answers NOT_FOUND.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
 	// Operators only. Returns the expected result of CreateReplica with from_dataset.
 	ManageReplicaPreview(context.Context, *v1.ManageReplicaPreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Releases a secondary's dataset from tarn. The share continues without this
-	// replica.
+	// Operators only. Releases a secondary's dataset from tarn. The share continues without this replica. Done when
+	// GetReplica answers NOT_FOUND.
 	UnmanageReplica(context.Context, *v1.UnmanageReplicaRequest) (*v1.Replica, error)
+	// Sets keys of a replica's metadata.
 	SetReplicaMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Replica, error)
+	// Removes keys from a replica's metadata.
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
 	// Sets a retention policy for one replica. The policy stays with that replica across promotions.
 	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
 	// Replaces the settings of a replica on an off-site host.
 	SetReplicaOffsite(context.Context, *v1.SetReplicaOffsiteRequest) (*v1.Replica, error)
-	// Brings a share or group back from its off-site replica, after all other replicas were lost. It returns the
-	// new active replica, which is available when it has been filled. The lost replicas leave the state. The caller
-	// vouches that their hosts are off, unless those report that the datasets are missing.
+	// Brings a share or group back from its off-site replica, after all other replicas were lost. It returns the new
+	// active replica, which is available when it has been filled. The lost replicas leave the state. The caller
+	// vouches that their hosts are off, unless those report that the datasets are missing. Done when GetReplica
+	// shows STATUS_AVAILABLE.
 	RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error)
 	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
 	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
+	// Done when GetShare shows STATUS_AVAILABLE for each share.
 	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
-	// Puts the damaged datasets of a copy aside with their history, and has them sent anew.
+	// Puts the damaged datasets of a copy aside with their history, and has them sent anew. Done when GetReplica
+	// shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error)
 	// Compares the datasets of a host with the rows of a recovery that has ended.
 	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
+	// Lists the paths at which clients mount one replica.
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
 	ListDivergentCopies(context.Context, *v1.ListDivergentCopiesRequest) (*v1.ListDivergentCopiesResponse, error)
 	// Fetches the details of a divergent copy from its host.
 	GetDivergentCopy(context.Context, *v1.GetDivergentCopyRequest) (*v1.DivergentDetail, error)
-	// Operators only. Orders the copy to be destroyed. The order is stored until the host has confirmed
-	// it.
+	// Operators only. Orders the copy to be destroyed. The order is stored until the host has confirmed it. Done
+	// when ListDivergentCopies no longer has it.
 	PurgeDivergentCopy(context.Context, *v1.PurgeDivergentCopyRequest) (*v1.DivergentCopy, error)
 	// Operators only. Lists datasets of replicas that exist on hosts but not in the cluster's state.
 	ListUnknownReplicas(context.Context, *v1.ListUnknownReplicasRequest) (*v1.ListUnknownReplicasResponse, error)
-	// Operators only. Makes an unknown replica a replica of its share again, with the data that it has.
+	// Operators only. Makes an unknown replica a replica of its share again, with the data that it has. Done when
+	// GetReplica shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	AdoptUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Replica, error)
 	// Operators only. Lets the share continue without the unknown replica, whose data stay on its host.
 	DismissUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Share, error)
-	// Operators only. Orders the unknown replica's data to be destroyed. The order is stored until the
-	// host has confirmed it.
+	// Operators only. Orders the unknown replica's data to be destroyed. The order is stored until the host has
+	// confirmed it. Done when ListUnknownReplicas no longer has it.
 	PurgeUnknownReplica(context.Context, *v1.PurgeUnknownReplicaRequest) (*v1.UnknownReplica, error)
 }
 
@@ -2025,14 +2076,17 @@ func (c *replicaServiceClient) PurgeUnknownReplica(ctx context.Context, req *v1.
 
 // ReplicaServiceHandler is an implementation of the tarn.v1.ReplicaService service.
 type ReplicaServiceHandler interface {
+	// Adds a copy to a share. Done when GetReplica shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	CreateReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Replica, error)
+	// Returns a replica, with its lag and its running transfer.
 	GetReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
+	// Lists replicas.
 	ListReplicas(context.Context, *v1.ListReplicasRequest) (*v1.ListReplicasResponse, error)
-	// Makes a replica the active one. A planned promotion loses nothing; both sides are read-only
-	// between demotion and activation. With force it starts the same way, but if it cannot finish, it
-	// continues without the active replica after that replica's lease has expired, and reports the loss.
-	// If the consent does not cover the expected loss, the call fails with FAILED_PRECONDITION and
-	// nothing is stopped. A replica that is already active is returned unchanged.
+	// Makes a replica the active one. A planned promotion loses nothing; both sides are read-only between demotion
+	// and activation. With force it starts the same way, but if it cannot finish, it continues without the active
+	// replica after that replica's lease has expired, and reports the loss. If the consent does not cover the
+	// expected loss, the call fails with FAILED_PRECONDITION and nothing is stopped. A replica that is already
+	// active is returned unchanged. Done when GetPromotion has ended_at, and GetReplica shows STATUS_AVAILABLE.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
 	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
 	// nothing.
@@ -2042,55 +2096,65 @@ type ReplicaServiceHandler interface {
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
 	// Lists the newest 16 promotions of a share, the newest first.
 	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
-	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes
-	// again under a new epoch.
+	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes again under a
+	// new epoch. Done when GetShare shows the share as served.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
-	// Operators only.
+	// Makes a copy compare itself with the active replica, and catch up. Operators only. Done when GetReplica shows
+	// STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	ResyncReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
+	// Overwrites a replica's status.
 	ResetReplicaStatus(context.Context, *v1.ResetStatusRequest) (*v1.Replica, error)
+	// Overwrites the replica_state of a copy, until the leader replaces it with the measured one.
 	ResetReplicaState(context.Context, *v1.ResetReplicaStateRequest) (*v1.Replica, error)
-	// Deletes a replica, but never the last active one, even with force. With force (operators only) it
-	// does not wait for the host.
+	// Deletes a replica, but never the last active one, even with force. With force (operators only) it does not
+	// wait for the host. Done when GetReplica answers NOT_FOUND.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
 	// Operators only. Returns the expected result of CreateReplica with from_dataset.
 	ManageReplicaPreview(context.Context, *v1.ManageReplicaPreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Releases a secondary's dataset from tarn. The share continues without this
-	// replica.
+	// Operators only. Releases a secondary's dataset from tarn. The share continues without this replica. Done when
+	// GetReplica answers NOT_FOUND.
 	UnmanageReplica(context.Context, *v1.UnmanageReplicaRequest) (*v1.Replica, error)
+	// Sets keys of a replica's metadata.
 	SetReplicaMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Replica, error)
+	// Removes keys from a replica's metadata.
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
 	// Sets a retention policy for one replica. The policy stays with that replica across promotions.
 	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
 	// Replaces the settings of a replica on an off-site host.
 	SetReplicaOffsite(context.Context, *v1.SetReplicaOffsiteRequest) (*v1.Replica, error)
-	// Brings a share or group back from its off-site replica, after all other replicas were lost. It returns the
-	// new active replica, which is available when it has been filled. The lost replicas leave the state. The caller
-	// vouches that their hosts are off, unless those report that the datasets are missing.
+	// Brings a share or group back from its off-site replica, after all other replicas were lost. It returns the new
+	// active replica, which is available when it has been filled. The lost replicas leave the state. The caller
+	// vouches that their hosts are off, unless those report that the datasets are missing. Done when GetReplica
+	// shows STATUS_AVAILABLE.
 	RecoverReplica(context.Context, *v1.RecoverReplicaRequest) (*v1.Replica, error)
 	// Brings shares back from the copies that a host has, whether the cluster knows those or not. It withdraws that
 	// host's orders to destroy data. The caller vouches as for RecoverReplica. A repeated request changes nothing.
+	// Done when GetShare shows STATUS_AVAILABLE for each share.
 	RecoverShares(context.Context, *v1.RecoverSharesRequest) (*v1.Recovery, error)
-	// Puts the damaged datasets of a copy aside with their history, and has them sent anew.
+	// Puts the damaged datasets of a copy aside with their history, and has them sent anew. Done when GetReplica
+	// shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error)
 	// Compares the datasets of a host with the rows of a recovery that has ended.
 	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
+	// Lists the paths at which clients mount one replica.
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Lists the data that were kept aside when histories forked. For operators with all_projects it
 	// includes the copies of deleted replicas, as reported by their hosts.
 	ListDivergentCopies(context.Context, *v1.ListDivergentCopiesRequest) (*v1.ListDivergentCopiesResponse, error)
 	// Fetches the details of a divergent copy from its host.
 	GetDivergentCopy(context.Context, *v1.GetDivergentCopyRequest) (*v1.DivergentDetail, error)
-	// Operators only. Orders the copy to be destroyed. The order is stored until the host has confirmed
-	// it.
+	// Operators only. Orders the copy to be destroyed. The order is stored until the host has confirmed it. Done
+	// when ListDivergentCopies no longer has it.
 	PurgeDivergentCopy(context.Context, *v1.PurgeDivergentCopyRequest) (*v1.DivergentCopy, error)
 	// Operators only. Lists datasets of replicas that exist on hosts but not in the cluster's state.
 	ListUnknownReplicas(context.Context, *v1.ListUnknownReplicasRequest) (*v1.ListUnknownReplicasResponse, error)
-	// Operators only. Makes an unknown replica a replica of its share again, with the data that it has.
+	// Operators only. Makes an unknown replica a replica of its share again, with the data that it has. Done when
+	// GetReplica shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	AdoptUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Replica, error)
 	// Operators only. Lets the share continue without the unknown replica, whose data stay on its host.
 	DismissUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Share, error)
-	// Operators only. Orders the unknown replica's data to be destroyed. The order is stored until the
-	// host has confirmed it.
+	// Operators only. Orders the unknown replica's data to be destroyed. The order is stored until the host has
+	// confirmed it. Done when ListUnknownReplicas no longer has it.
 	PurgeUnknownReplica(context.Context, *v1.PurgeUnknownReplicaRequest) (*v1.UnknownReplica, error)
 }
 
@@ -2474,19 +2538,29 @@ func (UnimplementedReplicaServiceHandler) PurgeUnknownReplica(context.Context, *
 
 // SnapshotServiceClient is a client for the tarn.v1.SnapshotService service.
 type SnapshotServiceClient interface {
+	// Takes a snapshot of a share, which every replica keeps until it is deleted. Done when GetSnapshot shows
+	// STATUS_AVAILABLE, or an error status.
 	CreateSnapshot(context.Context, *v1.CreateSnapshotRequest) (*v1.Snapshot, error)
+	// Returns a snapshot.
 	GetSnapshot(context.Context, *v1.GetRequest) (*v1.Snapshot, error)
+	// Lists snapshots.
 	ListSnapshots(context.Context, *v1.ListSnapshotsRequest) (*v1.ListSnapshotsResponse, error)
+	// Changes a snapshot's name, description or metadata.
 	UpdateSnapshot(context.Context, *v1.UpdateSnapshotRequest) (*v1.Snapshot, error)
+	// Deletes a snapshot. A copy whose host is down removes it when the host returns. Done when GetSnapshot answers
+	// NOT_FOUND.
 	DeleteSnapshot(context.Context, *v1.DeleteSnapshotRequest) (*v1.Empty, error)
-	// Operators only. Adopts an existing ZFS snapshot of the share's dataset as a user snapshot.
-	// FAILED_PRECONDITION while the share has more than one replica.
+	// Operators only. Adopts an existing ZFS snapshot of the share's dataset as a user snapshot. FAILED_PRECONDITION
+	// while the share has more than one replica. Done when GetSnapshot shows STATUS_AVAILABLE, or an error status.
 	ManageSnapshot(context.Context, *v1.ManageSnapshotRequest) (*v1.Snapshot, error)
-	// Operators only. Releases the snapshot from tarn and restores its former name.
+	// Operators only. Releases the snapshot from tarn and restores its former name. Done when GetSnapshot answers
+	// NOT_FOUND.
 	UnmanageSnapshot(context.Context, *v1.UnmanageSnapshotRequest) (*v1.Snapshot, error)
-	// Operators only.
+	// Overwrites a snapshot's status. Operators only.
 	ResetSnapshotStatus(context.Context, *v1.ResetStatusRequest) (*v1.Snapshot, error)
+	// Returns the state of a snapshot on one replica.
 	GetSnapshotInstance(context.Context, *v1.GetRequest) (*v1.SnapshotInstance, error)
+	// Lists the states of snapshots on their replicas.
 	ListSnapshotInstances(context.Context, *v1.ListSnapshotInstancesRequest) (*v1.ListSnapshotInstancesResponse, error)
 }
 
@@ -2670,19 +2744,29 @@ func (c *snapshotServiceClient) ListSnapshotInstances(ctx context.Context, req *
 
 // SnapshotServiceHandler is an implementation of the tarn.v1.SnapshotService service.
 type SnapshotServiceHandler interface {
+	// Takes a snapshot of a share, which every replica keeps until it is deleted. Done when GetSnapshot shows
+	// STATUS_AVAILABLE, or an error status.
 	CreateSnapshot(context.Context, *v1.CreateSnapshotRequest) (*v1.Snapshot, error)
+	// Returns a snapshot.
 	GetSnapshot(context.Context, *v1.GetRequest) (*v1.Snapshot, error)
+	// Lists snapshots.
 	ListSnapshots(context.Context, *v1.ListSnapshotsRequest) (*v1.ListSnapshotsResponse, error)
+	// Changes a snapshot's name, description or metadata.
 	UpdateSnapshot(context.Context, *v1.UpdateSnapshotRequest) (*v1.Snapshot, error)
+	// Deletes a snapshot. A copy whose host is down removes it when the host returns. Done when GetSnapshot answers
+	// NOT_FOUND.
 	DeleteSnapshot(context.Context, *v1.DeleteSnapshotRequest) (*v1.Empty, error)
-	// Operators only. Adopts an existing ZFS snapshot of the share's dataset as a user snapshot.
-	// FAILED_PRECONDITION while the share has more than one replica.
+	// Operators only. Adopts an existing ZFS snapshot of the share's dataset as a user snapshot. FAILED_PRECONDITION
+	// while the share has more than one replica. Done when GetSnapshot shows STATUS_AVAILABLE, or an error status.
 	ManageSnapshot(context.Context, *v1.ManageSnapshotRequest) (*v1.Snapshot, error)
-	// Operators only. Releases the snapshot from tarn and restores its former name.
+	// Operators only. Releases the snapshot from tarn and restores its former name. Done when GetSnapshot answers
+	// NOT_FOUND.
 	UnmanageSnapshot(context.Context, *v1.UnmanageSnapshotRequest) (*v1.Snapshot, error)
-	// Operators only.
+	// Overwrites a snapshot's status. Operators only.
 	ResetSnapshotStatus(context.Context, *v1.ResetStatusRequest) (*v1.Snapshot, error)
+	// Returns the state of a snapshot on one replica.
 	GetSnapshotInstance(context.Context, *v1.GetRequest) (*v1.SnapshotInstance, error)
+	// Lists the states of snapshots on their replicas.
 	ListSnapshotInstances(context.Context, *v1.ListSnapshotInstancesRequest) (*v1.ListSnapshotInstancesResponse, error)
 }
 
@@ -2826,10 +2910,18 @@ func (UnimplementedSnapshotServiceHandler) ListSnapshotInstances(context.Context
 
 // AccessRuleServiceClient is a client for the tarn.v1.AccessRuleService service.
 type AccessRuleServiceClient interface {
+	// Lets an IP address or a network mount a share. It does not wait for a copy whose host is down. Done when
+	// GetAccessRule shows ACCESS_RULE_STATE_ACTIVE, or an error.
 	AllowAccess(context.Context, *v1.AllowAccessRequest) (*v1.AccessRule, error)
+	// Returns an access rule.
 	GetAccessRule(context.Context, *v1.GetRequest) (*v1.AccessRule, error)
+	// Lists the access rules of a share.
 	ListAccessRules(context.Context, *v1.ListAccessRulesRequest) (*v1.ListAccessRulesResponse, error)
+	// Changes the level or the metadata of an access rule. Done when GetAccessRule shows ACCESS_RULE_STATE_ACTIVE,
+	// or an error.
 	UpdateAccessRule(context.Context, *v1.UpdateAccessRuleRequest) (*v1.AccessRule, error)
+	// Removes an access rule. It waits for every host that may still let that client in. Done when GetAccessRule
+	// answers NOT_FOUND.
 	DenyAccess(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 
@@ -2933,10 +3025,18 @@ func (c *accessRuleServiceClient) DenyAccess(ctx context.Context, req *v1.GetReq
 
 // AccessRuleServiceHandler is an implementation of the tarn.v1.AccessRuleService service.
 type AccessRuleServiceHandler interface {
+	// Lets an IP address or a network mount a share. It does not wait for a copy whose host is down. Done when
+	// GetAccessRule shows ACCESS_RULE_STATE_ACTIVE, or an error.
 	AllowAccess(context.Context, *v1.AllowAccessRequest) (*v1.AccessRule, error)
+	// Returns an access rule.
 	GetAccessRule(context.Context, *v1.GetRequest) (*v1.AccessRule, error)
+	// Lists the access rules of a share.
 	ListAccessRules(context.Context, *v1.ListAccessRulesRequest) (*v1.ListAccessRulesResponse, error)
+	// Changes the level or the metadata of an access rule. Done when GetAccessRule shows ACCESS_RULE_STATE_ACTIVE,
+	// or an error.
 	UpdateAccessRule(context.Context, *v1.UpdateAccessRuleRequest) (*v1.AccessRule, error)
+	// Removes an access rule. It waits for every host that may still let that client in. Done when GetAccessRule
+	// answers NOT_FOUND.
 	DenyAccess(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 
@@ -3020,10 +3120,15 @@ func (UnimplementedAccessRuleServiceHandler) DenyAccess(context.Context, *v1.Get
 
 // LockServiceClient is a client for the tarn.v1.LockService service.
 type LockServiceClient interface {
+	// Locks a share or an access rule against deletion, or hides a rule from other users.
 	CreateLock(context.Context, *v1.CreateLockRequest) (*v1.Lock, error)
+	// Returns a lock.
 	GetLock(context.Context, *v1.GetRequest) (*v1.Lock, error)
+	// Lists locks.
 	ListLocks(context.Context, *v1.ListLocksRequest) (*v1.ListLocksResponse, error)
+	// Changes a lock. Only its user or an operator may.
 	UpdateLock(context.Context, *v1.UpdateLockRequest) (*v1.Lock, error)
+	// Removes a lock. Only its user or an operator may.
 	DeleteLock(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 
@@ -3127,10 +3232,15 @@ func (c *lockServiceClient) DeleteLock(ctx context.Context, req *v1.GetRequest) 
 
 // LockServiceHandler is an implementation of the tarn.v1.LockService service.
 type LockServiceHandler interface {
+	// Locks a share or an access rule against deletion, or hides a rule from other users.
 	CreateLock(context.Context, *v1.CreateLockRequest) (*v1.Lock, error)
+	// Returns a lock.
 	GetLock(context.Context, *v1.GetRequest) (*v1.Lock, error)
+	// Lists locks.
 	ListLocks(context.Context, *v1.ListLocksRequest) (*v1.ListLocksResponse, error)
+	// Changes a lock. Only its user or an operator may.
 	UpdateLock(context.Context, *v1.UpdateLockRequest) (*v1.Lock, error)
+	// Removes a lock. Only its user or an operator may.
 	DeleteLock(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 
@@ -3219,6 +3329,7 @@ type QuotaServiceClient interface {
 	// Operators only. Sets the limits of a project, user or share type. An empty project_id sets the
 	// defaults.
 	UpdateQuota(context.Context, *v1.QuotaLimits) (*v1.QuotaSet, error)
+	// Removes the limits of a project, user or share type, so that the defaults apply.
 	ResetQuota(context.Context, *v1.GetQuotaRequest) (*v1.Empty, error)
 }
 
@@ -3295,6 +3406,7 @@ type QuotaServiceHandler interface {
 	// Operators only. Sets the limits of a project, user or share type. An empty project_id sets the
 	// defaults.
 	UpdateQuota(context.Context, *v1.QuotaLimits) (*v1.QuotaSet, error)
+	// Removes the limits of a project, user or share type, so that the defaults apply.
 	ResetQuota(context.Context, *v1.GetQuotaRequest) (*v1.Empty, error)
 }
 
@@ -3354,8 +3466,11 @@ func (UnimplementedQuotaServiceHandler) ResetQuota(context.Context, *v1.GetQuota
 
 // MessageServiceClient is a client for the tarn.v1.MessageService service.
 type MessageServiceClient interface {
+	// Returns a message, which says why work in the background has failed.
 	GetMessage(context.Context, *v1.GetRequest) (*v1.UserMessage, error)
+	// Lists messages.
 	ListMessages(context.Context, *v1.ListMessagesRequest) (*v1.ListMessagesResponse, error)
+	// Deletes a message.
 	DeleteMessage(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	// Lists changes of shares, replicas, snapshots and messages; operators also get changes of hosts.
 	// Any node answers from its local state.
@@ -3446,8 +3561,11 @@ func (c *messageServiceClient) ListEvents(ctx context.Context, req *v1.ListEvent
 
 // MessageServiceHandler is an implementation of the tarn.v1.MessageService service.
 type MessageServiceHandler interface {
+	// Returns a message, which says why work in the background has failed.
 	GetMessage(context.Context, *v1.GetRequest) (*v1.UserMessage, error)
+	// Lists messages.
 	ListMessages(context.Context, *v1.ListMessagesRequest) (*v1.ListMessagesResponse, error)
+	// Deletes a message.
 	DeleteMessage(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	// Lists changes of shares, replicas, snapshots and messages; operators also get changes of hosts.
 	// Any node answers from its local state.

@@ -7,6 +7,7 @@ tarn_zone: "{{ tarn_name }}"
 tarn_domain: main
 tarn_address: ""
 tarn_nfs: ""
+tarn_dns_name: ""
 tarn_patience: 300
 tarn_allow_late_copies: false
 

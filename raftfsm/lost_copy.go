@@ -1,0 +1,79 @@
+package raftfsm
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Changes of a served share do not wait for a copy whose host is down, unless that host may only be cut off, and would
+// then give a client more than the rules allow. A host that returns gets its role and the rules in one assignment.
+
+// IsLostCopy reports whether r is not the share's owner, and its host is down.
+func (s *state) IsLostCopy(share *tarnv1.Share, r *tarnv1.Replica) bool {
+	if s.minVersion < Version12 || r.GetId() == share.GetFencing().GetOwnerReplicaId() || MayBeAway(r) || Unsettled(share) {
+		return false
+	}
+	h, _ := s.Host(r.GetHostId())
+	return h.GetState() == tarnv1.HostState_HOST_STATE_DOWN
+}
+
+// ruleWaitsFor reports whether a replica has to apply a rule or its denial before that counts as done.
+func (s *state) ruleWaitsFor(share *tarnv1.Share, rule *tarnv1.AccessRule, r *tarnv1.Replica) bool {
+	switch {
+	case !s.IsLostCopy(share, r):
+		return takesPartInAccess(r)
+	case rule.GetDenied():
+		return share.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_DR || r.GetAppliedAccessRevision() < share.GetReadableUntil()
+	}
+	return writable(share) && rule.GetAccessLevel() == tarnv1.AccessLevel_ACCESS_LEVEL_RO && takesPartInAccess(r) // other copies take no writes
+}
+
+// AccessWaitsFor reports whether a replica counts for its share's access_rules_status.
+func (s *state) AccessWaitsFor(share *tarnv1.Share, r *tarnv1.Replica) bool {
+	if !s.IsLostCopy(share, r) {
+		return true
+	}
+	for rule := range s.AccessRulesOfShare(share.GetId()) {
+		if r.GetAppliedAccessRevision() < rule.GetRevision() && s.ruleWaitsFor(share, rule, r) {
+			return true
+		}
+	}
+	return share.GetIsSoftDeleted() && s.ruleWaitsFor(share, &tarnv1.AccessRule{Denied: true}, r)
+}
+
+// passLostCopies ends the denials and the deletions of snapshots that only wait for lost copies.
+func (tx *txn) passLostCopies(share *tarnv1.Share) {
+	tx.purgeRules(share)
+	for _, r := range tx.s.ReplicasOfShare(share.GetId()) {
+		if tx.s.IsLostCopy(share, r) && !Mirrored(share) {
+			tx.deferDeletions(r)
+		}
+	}
+}
+
+// deferDeletions turns a replica's instances that are being deleted into Replica.missed_deletions.
+func (tx *txn) deferDeletions(r *tarnv1.Replica) {
+	next := proto.CloneOf(r)
+	for _, i := range slices.Collect(tx.s.instancesOn(r.GetId())) {
+		if snap, _ := tx.s.Snapshot(i.GetSnapshotId()); snap.GetDeleting() && !snap.GetUnmanaging() && len(next.GetMissedDeletions()) < maxDeletedSnapshots {
+			next.MissedDeletions = append(next.MissedDeletions, deletionOf(snap))
+			tx.removeInstance(i)
+		}
+	}
+	tx.saveReplica(r, next)
+}
+
+// DeletionsToCatchUp returns the deleted snapshots that a replica may still have.
+func DeletionsToCatchUp(r *tarnv1.Replica) []*tarnv1.DeletedSnapshot {
+	return slices.Concat(r.GetMissedDeletions(), r.GetOffsite().GetDeletedSnapshots())
+}
+
+func deletionOf(snap *tarnv1.Snapshot) *tarnv1.DeletedSnapshot {
+	if snap.GetFromHistory() {
+		return &tarnv1.DeletedSnapshot{Id: snap.GetId(), FormerName: snap.GetManagedFrom()}
+	}
+	return &tarnv1.DeletedSnapshot{Id: snap.GetId()}
+}
