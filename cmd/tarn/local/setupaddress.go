@@ -85,7 +85,7 @@ func (c *SetupCmd) moveSteps(a *App, d daemons, others []string) (steps, waits [
 			steps = append(steps, step{"let the node ask " + strings.Join(others, ", "), func(context.Context) error { return setJoin(others) }})
 		}
 		steps = append(steps, setStep(install.NodeFile, "advertise", strconv.Quote(n.Advertise)), step{"add the address to the node's certificate", func(context.Context) error { return reissue(*n) }})
-		others, units, waits = append(slices.Clone(n.Join), n.Advertise), []string{install.NodeUnit}, []step{a.awaitUnit(install.NodeUnit, nodeLacks)}
+		others, units, waits = append([]string{n.Advertise}, n.Join...), []string{install.NodeUnit}, []step{a.awaitUnit(install.NodeUnit, nodeLacks)}
 	}
 	if len(others) > 0 {
 		steps = append(steps, nodesSteps(others)...)

@@ -50,11 +50,13 @@ func setStep(file, key, value string) step {
 }
 
 // nodesSteps returns the steps that write the control plane's addresses into this machine's agent and
-// client configurations.
+// client configurations. Clients ask the first address first.
 func nodesSteps(nodes []string) (all []step) {
+	rest := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(nodes))), func(at string) bool { return at == nodes[0] })
+	nodes = slices.Concat(nodes[:min(1, len(nodes))], rest)
 	for _, k := range [][2]string{{install.AgentFile, "join"}, {install.ClientFile, "addresses"}, {install.BackupFile, "addresses"}} {
 		if install.Exists(k[0]) {
-			all = append(all, setStep(k[0], k[1], install.List(slices.Compact(slices.Sorted(slices.Values(nodes))))))
+			all = append(all, setStep(k[0], k[1], install.List(nodes)))
 		}
 	}
 	return all
