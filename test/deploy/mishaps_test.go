@@ -23,6 +23,8 @@ func newNetwork(s *site, s1, s2 *server) {
 	s1.takesWrites(home)
 	s2.isBack()
 	s3.until("tarn check")
+	s3.sh("tarn setup --dns-name tarn.example.org")
+	s3.until("openssl x509 -in /var/lib/tarn/pki/node.pem -noout -ext subjectAltName | grep tarn.example.org")
 }
 
 // renumber boots machines with consecutive new addresses.
