@@ -47,6 +47,11 @@ GOTESTFLAGS ?=
 help: ## Print this list.
 	@grep -hE '^[a-z0-9%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
 
+# From 1.21 on, Go fetches the toolchain that go.mod names. An older one cannot even read that file.
+.PHONY: needs-go
+needs-go:
+	@go list -m >/dev/null 2>&1 || { echo "tarn needs Go $$(sed -n 's/^go //p' go.mod) or later: install it from https://go.dev/dl, and put it first in PATH." >&2; exit 1; }
+
 include deploy/release.mk
 
 .PHONY: demo
@@ -61,7 +66,7 @@ GOTESTS  := -vet=off -p $$((3 * $$(getconf _NPROCESSORS_ONLN))) -parallel 4 $(GO
 COUNTS   := $$((TESTS_TOTAL - TESTS_FAILED - TESTS_SKIPPED)) passed, $$TESTS_FAILED failed, $$TESTS_SKIPPED skipped
 
 .PHONY: test
-test: vet lint $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) ## vet, lint, and every test that needs only Go. Takes less than 5 minutes.
+test: needs-go vet lint $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) ## vet, lint, and every test that needs only Go. Takes less than 5 minutes.
 	@RAPID_SEED=$(or $(SEED),1) $(GOTEST) --post-run-command 'sh -c "echo $(COUNTS): make test-all runs the rest"' -- \
 	  -short -count=1 $(GOTESTS) $(LONGEST) ./test/model ./...
 
@@ -81,6 +86,10 @@ suite-%: $(SUITES) ## One suite, as root, such as suite-zfs. SEED=n repeats a ru
 .PHONY: suites
 suites: $(SUITES) ## Suggest an hour of suites for the changes SINCE=commit.
 	@$(SUITES) needed '$(SINCE)'
+
+.PHONY: release-check
+release-check: $(SUITES) ## The suites of a release, as root. Takes about two and a half hours.
+	@SEED=$(SEED) $(SUITES) run model chaos e2e install recovery writable ansible kernel-exports kernel-watchdog servers-clients servers-upgrade
 
 .PHONY: test-all
 test-all: $(SUITES) ## The gate without second tries, then every suite, as root. Takes hours.
@@ -169,7 +178,7 @@ $(TOOLS)/govulncheck-$(GOVULNCHECK_VERSION):
 	@touch $@
 
 .PHONY: actionlint
-actionlint: ## Check the GitHub workflow.
+actionlint: ## Check the GitHub workflows.
 	go run github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
 
 .PHONY: arch

@@ -18,7 +18,7 @@ DESTDIR     ?=
 PACK := NFPM='$(TOOLS)/nfpm' deploy/package/pack '$(DIST)' '$(VERSION)'
 
 .PHONY: build
-build: ## Build bin/tarn, a static binary.
+build: needs-go ## Build bin/tarn, a static binary.
 	CGO_ENABLED=0 go build -trimpath -ldflags '-X main.version=$(VERSION)' -o $(TARN) ./cmd/tarn
 
 .PHONY: install
@@ -33,11 +33,11 @@ install: ## Install program, units, man pages, completions and manual: PREFIX=/u
 .PHONY: deb rpm
 deb: ## Build the Debian package into DIST.
 rpm: ## Build the rpm package into DIST.
-deb rpm: $(TOOLS)/nfpm-$(NFPM_VERSION)
+deb rpm: needs-go $(TOOLS)/nfpm-$(NFPM_VERSION)
 	$(PACK) "$$(go env GOARCH)" $@
 
 .PHONY: dist
-dist: $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build deb, rpm and tar for amd64 and arm64 into DIST, with SHA256SUMS.
+dist: needs-go $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build deb, rpm and tar for amd64 and arm64 into DIST, with SHA256SUMS.
 	$(PACK) '$(DIST_ARCHS)' 'deb rpm tar' SHA256SUMS
 
 # proto/released holds a protobuf image and the Go sources of the public packages for each released

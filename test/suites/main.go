@@ -76,8 +76,7 @@ func namesOf(all []suite) (names []string) {
 	return names
 }
 
-// runAll runs the suites in turn, and prints the results. A run for a release, which begins with the gate, records
-// the suites that pass.
+// runAll runs the suites in turn, and prints the results.
 func runAll(r *runner, all []suite) error {
 	if os.Geteuid() != 0 {
 		return errors.New("the gate and the suites need root for pools and namespaces; make test does not")
@@ -88,15 +87,9 @@ func runAll(r *runner, all []suite) error {
 		if err != nil {
 			return err
 		}
-		commit, began := cleanCommit(r.dir), time.Now()
-		own := r.runSuite(s, seed)
-		results = append(results, own...)
+		began := time.Now()
+		results = append(results, r.runSuite(s, seed)...)
 		fmt.Fprintf(r.out, "\n== %s took %s\n", s.name, time.Since(began).Round(time.Second))
-		if all[0].name == gate.name && s.name != gate.name && !slices.ContainsFunc(own, result.failed) {
-			if err := recordPass(r.out, r.dir, s.name, commit); err != nil {
-				return err
-			}
-		}
 	}
 	if printResults(r.out, results); slices.ContainsFunc(results, result.failed) {
 		return errFailed

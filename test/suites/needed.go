@@ -1,23 +1,14 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"maps"
-	"os"
 	"os/exec"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 )
-
-// passedFile has a line for each suite that has passed in a run of all: its name, and the commit of that run.
-const passedFile = "test/suites/passed.txt"
 
 // printNeeded suggests an hour of suites for the changes since a commit, including those that are not committed.
 func printNeeded(w io.Writer, root, since string) error {
@@ -43,7 +34,7 @@ func printNeeded(w io.Writer, root, since string) error {
 	for _, r := range slices.SortedStableFunc(slices.Values(risks), func(a, b risk) int { return files[b] - files[a] })[:len(files)] {
 		fmt.Fprintf(w, "  %-60s # %s; changed files: %d\n", makeCommand(r.suites), r.name, files[r])
 	}
-	fmt.Fprintln(w, "A release runs all suites: make test-all")
+	fmt.Fprintln(w, "A release runs: make release-check")
 	return nil
 }
 
@@ -62,48 +53,6 @@ func riskOf(file string) (risk, bool) {
 		}
 	}
 	return risk{}, false
-}
-
-// cleanCommit returns the commit that is checked out, or "" if the files differ from it.
-func cleanCommit(root string) string {
-	if changes, err := git(root, "status", "--porcelain", "--", ".", ":!"+passedFile); err != nil || changes != "" {
-		return ""
-	}
-	commit, _ := git(root, "rev-parse", "--short=8", "HEAD")
-	return strings.TrimSpace(commit)
-}
-
-// recordPass notes that a suite has passed on the commit on which it began, unless files have changed since.
-func recordPass(w io.Writer, root, name, commit string) error {
-	if commit == "" || commit != cleanCommit(root) {
-		fmt.Fprintf(w, "The pass of %s is not recorded, because the files were not those of one commit.\n", name)
-		return nil
-	}
-	passes, err := readPasses(root)
-	if err != nil {
-		return err
-	}
-	passes[name] = commit
-	var text bytes.Buffer
-	for _, name := range slices.Sorted(maps.Keys(passes)) {
-		fmt.Fprintln(&text, name, passes[name])
-	}
-	fmt.Fprintf(w, "The pass of %s is recorded in %s; commit that file.\n", name, passedFile)
-	return os.WriteFile(filepath.Join(root, passedFile), text.Bytes(), 0o644)
-}
-
-func readPasses(root string) (map[string]string, error) {
-	text, err := os.ReadFile(filepath.Join(root, passedFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	passes := map[string]string{}
-	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) == 2 {
-			passes[f[0]] = f[1]
-		}
-	}
-	return passes, nil
 }
 
 func git(root string, args ...string) (string, error) {

@@ -96,7 +96,7 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-func TestNeededSuitesAndTheirLastPass(t *testing.T) {
+func TestNeededSuites(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, passedFile), "")
 	for _, args := range []string{"init", "add .", "-c user.name=t -c user.email=t@example.org -c commit.gpgsign=false commit -m first"} {
@@ -104,17 +104,8 @@ func TestNeededSuitesAndTheirLastPass(t *testing.T) {
 			testenv.Require(t, "git", err)
 		}
 	}
-	commit := cleanCommit(dir)
-	if err := recordPass(io.Discard, dir, "zfs", commit); err != nil {
-		t.Fatal(err)
-	}
+	const commit = "HEAD"
 	write(t, filepath.Join(dir, "zfs/dirzfs/internal/tree/new.go"), "")
-	if err := recordPass(io.Discard, dir, "random", commit); err != nil { // not with a changed file
-		t.Fatal(err)
-	}
-	if passes, err := readPasses(dir); len(passes) != 1 || passes["zfs"] != commit || commit == "" {
-		t.Errorf("the passes are %v, %v", passes, err)
-	}
 	for _, file := range []string{"agent/tree/DESIGN.md", "agent/gluster/a.go", "agent/mirror/b.go"} {
 		write(t, filepath.Join(dir, file), "")
 	}

@@ -207,7 +207,7 @@ func checkVersion(version string) Finding {
 func nfsInstalled(server string) Finding {
 	switch {
 	case server == "kernel" && tool("exportfs") == "":
-		return Wrong("nfs", "apt install nfs-kernel-server", "no NFS server is installed")
+		return Wrong("nfs", "apt install nfs-kernel-server; or, without NFS clients, add --nfs none", "no NFS server is installed")
 	case server == "ganesha" && (tool("ganesha.nfsd") == "" || tool("dbus-daemon") == ""):
 		return Wrong("nfs", "apt install nfs-ganesha nfs-ganesha-vfs dbus", "NFS-Ganesha is not installed")
 	case server == "ganesha" && lacksVFS():

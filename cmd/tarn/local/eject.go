@@ -17,7 +17,7 @@ import (
 type PoolEjectCmd struct {
 	Pool   string `arg:"" help:"Name of a pool of this host that has only off-site or local copies."`
 	Now    bool   `help:"Only finish the running transfers, and do not bring the local copies up to date first." xor:"now"`
-	Strict bool   `help:"End with 5 if the pool was exported without the newest states." xor:"now"`
+	Strict bool   `help:"Exit with code 5 if the pool was exported without the newest states." xor:"now"`
 }
 
 // Run brings the pool up to date, waits for its transfers, and exports it.
