@@ -190,7 +190,7 @@ func (s *state) measuredStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 		if i.GetReplicaId() == share.GetFencing().GetOwnerReplicaId() {
 			primary = i.GetStatus()
 		}
-		if r, _ := s.Replica(i.GetReplicaId()); !countsForSnapshots(r) {
+		if r, _ := s.Replica(i.GetReplicaId()); !countsForSnapshots(r) || s.IsLostCopy(share, r) {
 			continue
 		}
 		if best == 0 || instanceRank(i.GetStatus()) < instanceRank(best) {

@@ -22,26 +22,33 @@ func (s *state) IsLostCopy(share *tarnv1.Share, r *tarnv1.Replica) bool {
 
 // ruleWaitsFor reports whether a replica has to apply a rule or its denial before that counts as done.
 func (s *state) ruleWaitsFor(share *tarnv1.Share, rule *tarnv1.AccessRule, r *tarnv1.Replica) bool {
-	switch {
-	case !s.IsLostCopy(share, r):
+	deleting := s.minVersion >= Version12 && r.GetStatus() == tarnv1.Status_STATUS_DELETING && r.GetRemovalCheck() == nil && !MayBeAway(r)
+	switch lost := s.IsLostCopy(share, r); {
+	case rule.GetDenied() && (lost || deleting):
+		return copyServes(share, r)
+	case !lost:
 		return takesPartInAccess(r)
-	case rule.GetDenied():
-		return share.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_DR || r.GetAppliedAccessRevision() < share.GetReadableUntil()
 	}
 	return writable(share) && rule.GetAccessLevel() == tarnv1.AccessLevel_ACCESS_LEVEL_RO && takesPartInAccess(r) // other copies take no writes
 }
 
-// AccessWaitsFor reports whether a replica counts for its share's access_rules_status.
+// copyServes reports whether a copy lets clients in, by the last assignment that it has confirmed.
+func copyServes(share *tarnv1.Share, r *tarnv1.Replica) bool {
+	return share.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_DR || r.GetAppliedAccessRevision() < share.GetReadableUntil()
+}
+
+// AccessWaitsFor reports whether a replica counts for its share's access_rules_status and deletion.
 func (s *state) AccessWaitsFor(share *tarnv1.Share, r *tarnv1.Replica) bool {
 	if !s.IsLostCopy(share, r) {
 		return true
 	}
+	closing := (share.GetIsSoftDeleted() || hostDestroys(r.GetStatus())) && copyServes(share, r) // that denies all rules
 	for rule := range s.AccessRulesOfShare(share.GetId()) {
-		if r.GetAppliedAccessRevision() < rule.GetRevision() && s.ruleWaitsFor(share, rule, r) {
+		if closing || r.GetAppliedAccessRevision() < rule.GetRevision() && s.ruleWaitsFor(share, rule, r) {
 			return true
 		}
 	}
-	return share.GetIsSoftDeleted() && s.ruleWaitsFor(share, &tarnv1.AccessRule{Denied: true}, r)
+	return closing && IsMember(share)
 }
 
 // passLostCopies ends the denials and the deletions of snapshots that only wait for lost copies.
@@ -76,4 +83,14 @@ func deletionOf(snap *tarnv1.Snapshot) *tarnv1.DeletedSnapshot {
 		return &tarnv1.DeletedSnapshot{Id: snap.GetId(), FormerName: snap.GetManagedFrom()}
 	}
 	return &tarnv1.DeletedSnapshot{Id: snap.GetId()}
+}
+
+// checkCaughtUp refuses the id of a snapshot that a copy still has to delete.
+func (s *state) checkCaughtUp(snap *tarnv1.Snapshot) *Error {
+	for r := range s.replicasOf(snap.GetShareId()) {
+		if slices.ContainsFunc(r.GetMissedDeletions(), func(d *tarnv1.DeletedSnapshot) bool { return d.GetId() == snap.GetId() }) {
+			return refuse(AlreadyExists, "id", "replica %s still has to delete an earlier snapshot %q; choose another id", r.GetId(), snap.GetId())
+		}
+	}
+	return nil
 }

@@ -176,10 +176,26 @@ func (tx *txn) denyAccess(c *raftv1.DenyAccess) (*tarnv1.AccessRule, *Error) {
 func (tx *txn) purgeRules(s *tarnv1.Share) {
 	replicas := tx.s.ReplicasOfShare(s.GetId())
 	for _, rule := range slices.Collect(tx.s.AccessRulesOfShare(s.GetId())) {
-		if rule.GetDenied() && tx.s.appliedEverywhere(s, rule, replicas) {
+		if rule.GetDenied() && tx.s.appliedEverywhere(s, rule, replicas) && !tx.s.membersAdmit(s, rule) {
 			tx.dropRule(rule)
 		}
 	}
+	if group, ok := tx.s.Share(s.GetGroupId()); ok && IsMember(s) && tx.s.minVersion >= Version12 {
+		tx.purgeRules(group)
+	}
+}
+
+// membersAdmit reports whether a member of a group is still exported with a rule of that group.
+func (s *state) membersAdmit(group *tarnv1.Share, rule *tarnv1.AccessRule) bool {
+	if s.minVersion < Version12 || group.GetTree() == nil {
+		return false
+	}
+	unserved := func(r *tarnv1.Replica) bool {
+		return len(r.GetExportLocations()) == 0 || r.GetStatus() != tarnv1.Status_STATUS_AVAILABLE
+	}
+	return slices.ContainsFunc(s.MembersOf(group), func(m *tarnv1.Share) bool {
+		return !s.appliedEverywhere(m, rule, slices.DeleteFunc(s.ReplicasOfShare(m.GetId()), unserved))
+	})
 }
 
 func (s *state) appliedEverywhere(share *tarnv1.Share, rule *tarnv1.AccessRule, replicas []*tarnv1.Replica) bool {

@@ -107,7 +107,7 @@ func followSpecs(m, group *tarnv1.Share, encrypted bool) {
 	m.ExtraSpecs, m.ReplicationType, m.Rpo = maps.Clone(group.GetExtraSpecs()), group.GetReplicationType(), group.GetRpo()
 	m.SnapshotSupport, m.RevertToSnapshotSupport = group.GetSnapshotSupport(), group.GetRevertToSnapshotSupport()
 	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && (!encrypted || IsBackup(group))
-	m.AccessRevision = max(m.GetAccessRevision(), group.GetAccessRevision())
+	m.AccessRevision, m.ReadableUntil = max(m.GetAccessRevision(), group.GetAccessRevision()), group.GetReadableUntil()
 	for _, key := range []string{extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey} {
 		delete(m.ExtraSpecs, key)
 	}

@@ -208,7 +208,11 @@ func checkTarget(r *tarnv1.Replica, allow bool) *Error {
 		return refuseFor(cause.OfStatus(st), "status", "replica %s is %s; promote it when it is available", r.GetId(), statusWord(st))
 	}
 	if ShownState(r) != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !allow {
-		return refuseFor(cause.NotInSync, "replica_state",
+		reason := cause.NotInSync
+		if ShownState(r) == tarnv1.ReplicaState_REPLICA_STATE_ERROR {
+			reason = cause.Failed
+		}
+		return refuseFor(reason, "replica_state",
 			"replica %s is %s; wait until it is in_sync, or let an operator promote it", r.GetId(), stateWord(ShownState(r)))
 	}
 	return nil

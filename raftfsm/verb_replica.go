@@ -223,7 +223,7 @@ func (tx *txn) checkReplicaDeletable(s *tarnv1.Share, r *tarnv1.Replica, force b
 	case f.GetOwnerReplicaId() == r.GetId() && tx.nextWritableOwner(s, r) == nil:
 		return refuseFor(cause.ActiveReplica, "id", "this is the last active replica; promote another one first, or delete the share")
 	case !force && (Managing(r.GetStatus()) || Unmanaging(r.GetStatus())):
-		return refuseFor(cause.OfStatus(r.GetStatus()), "status", "replica is %s; unmanage it instead: deleting it would destroy the dataset",
+		return refuseFor(cause.WouldLoseData, "status", "replica is %s; unmanage it instead: deleting it would destroy the dataset",
 			statusWord(r.GetStatus()))
 	}
 	return nil
@@ -298,7 +298,7 @@ func (tx *txn) removeReplica(r *tarnv1.Replica) {
 	}
 	// Secondaries are left if their hosts are down. If the owner's status was reset by hand, their data stay as orphans.
 	for _, other := range tx.s.ReplicasOfShare(s.GetId()) {
-		if tx.s.minVersion >= Version12 && other.GetStatus() == tarnv1.Status_STATUS_DELETING && other.GetRemovalCheck() == nil {
+		if tx.s.minVersion >= Version12 && hostDestroys(other.GetStatus()) && other.GetRemovalCheck() == nil {
 			tx.orderRemoval(other)
 		}
 		tx.removeReplica(other)

@@ -327,7 +327,7 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 		return refuseFor(cause.PromotionRunning, "id", "a promotion of the share is running; wait or cancel it first")
 	}
 	if st := tx.s.ShareStatus(s); !force && (Managing(st) || Unmanaging(st)) {
-		return refuseFor(cause.OfStatus(st), "status", "share is %s; unmanage it instead: deleting it would destroy the dataset", statusWord(st))
+		return refuseFor(cause.WouldLoseData, "status", "share is %s; unmanage it instead: deleting it would destroy the dataset", statusWord(st))
 	}
 	if st := tx.s.ShareStatus(s); !force && !deletable(st) {
 		return refuseFor(cause.OfStatus(st), "status", "share is %s; wait until it is available, or force the deletion", statusWord(st))

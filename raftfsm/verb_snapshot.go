@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -27,7 +28,7 @@ func (tx *txn) createSnapshot(c *raftv1.CreateSnapshot) (*tarnv1.Snapshot, *Erro
 	if !ok {
 		return nil, missing("share_id", "share", asked.GetShareId())
 	}
-	if err := tx.checkSnapshottable(s, asked); err != nil {
+	if err := cmp.Or(tx.checkSnapshottable(s, asked), tx.s.checkCaughtUp(asked)); err != nil {
 		return nil, err
 	}
 	snap := &tarnv1.Snapshot{

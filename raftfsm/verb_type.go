@@ -83,6 +83,9 @@ func (tx *txn) storeType(old, next *tarnv1.ShareType) {
 		return
 	}
 	for _, s := range slices.Collect(tx.s.SharesOfType(next.GetId())) {
+		if s.GetFirstZone() == "" { // it is from before Version12, and Terraform would replace it
+			continue
+		}
 		s = changeShare(s)
 		s.ShareTypeName = next.GetName()
 		tx.putShare(s)

@@ -110,7 +110,7 @@ func (r *recovering) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error
 		question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: &tarnv1.CopiesQuestion{Pool: r.fromPool, At: r.req.GetAt(), Consistent: r.req.GetConsistent()}}}
 		answer, err := r.inquire(ctx, r.v, r.from.GetId(), question, durationpb.New(copiesPatience))
 		if err != nil {
-			return nil, gate.Refused(cause.NotReported, "", "%s does not list its copies: %s; `tarn doctor` there says more", r.from.GetName(), err)
+			return nil, gate.Refused(whyUnanswered(err), "", "%s does not list its copies: %s; `tarn doctor` there says more", r.from.GetName(), err)
 		}
 		return proto.CloneOf(answer.GetCopies()), nil
 	}
@@ -214,7 +214,7 @@ func (s *replicas) CheckRecovery(ctx context.Context, req *tarnv1.CheckRecoveryR
 	}
 	answer, err := s.inquire(ctx, v, h.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Arrival{Arrival: req}}, durationpb.New(copiesPatience))
 	if err != nil {
-		return nil, gate.Refused(cause.NotReported, "host", "cannot tell: %s", err)
+		return nil, gate.Refused(whyUnanswered(err), "host", "cannot tell: %s", err)
 	}
 	return &tarnv1.CheckRecoveryResponse{Missing: answer.GetArrival().GetMissing()}, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -28,10 +29,10 @@ const defaultInquiry = 8 * time.Second
 func (c *core) inquire(ctx context.Context, v *raftfsm.View, hostID string, question *tarnv1.Inquiry, wait *durationpb.Duration) (*tarnv1.InquiryAnswer, error) {
 	h, ok := v.Host(hostID)
 	if !ok {
-		return nil, errors.New("the host is not known any more")
+		return nil, &cause.Error{Reason: cause.HostDown, Err: errors.New("the host is not known any more")}
 	}
 	if h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
-		return nil, errors.New("the host is down, so that nobody can say")
+		return nil, &cause.Error{Reason: cause.HostDown, Err: errors.New("the host is down, so that nobody can say")}
 	}
 	limit := cmp.Or(wait.AsDuration(), defaultInquiry)
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -43,9 +44,9 @@ func (c *core) inquire(ctx context.Context, v *raftfsm.View, hostID string, ques
 	case errors.Is(err, observe.ErrLedAnew), errors.Is(err, observe.ErrTooManyInquiries):
 		return nil, err
 	case err != nil:
-		return nil, errors.New("the question was given up")
+		return nil, errors.New("the request ended before the host had answered")
 	case answer.GetError() != "":
-		return nil, errors.New(answer.GetError())
+		return nil, &cause.Error{Reason: cause.Failed, Err: errors.New(answer.GetError())}
 	}
 	return answer, nil
 }
@@ -131,4 +132,12 @@ func redactRetention(r *tarnv1.ReplicaRetention) {
 			}
 		}
 	}
+}
+
+// whyUnanswered returns the typed reason for an error of inquire.
+func whyUnanswered(err error) tarnv1.RefusalReason {
+	if lasting, ok := errors.AsType[*cause.Error](err); ok {
+		return lasting.Reason
+	}
+	return cause.NotReported
 }

@@ -60,6 +60,9 @@ func (c *Client) WaitForCopy(ctx context.Context, id string) (r *tarnv1.Replica,
 		if r, err = c.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id}); err == nil {
 			done, err = Available(r.GetStatus())
 		}
+		if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR {
+			err = fmt.Errorf("%w: the replica is in the state error", ErrFailed)
+		}
 		return done && InSync(r), err
 	})
 	return r, err

@@ -98,13 +98,12 @@ func TestVerdicts(t *testing.T) {
 
 func TestNeededSuites(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, passedFile), "")
+	write(t, filepath.Join(dir, "README.md"), "")
 	for _, args := range []string{"init", "add .", "-c user.name=t -c user.email=t@example.org -c commit.gpgsign=false commit -m first"} {
 		if _, err := git(dir, strings.Fields(args)...); err != nil {
 			testenv.Require(t, "git", err)
 		}
 	}
-	const commit = "HEAD"
 	write(t, filepath.Join(dir, "zfs/dirzfs/internal/tree/new.go"), "")
 	for _, file := range []string{"agent/tree/DESIGN.md", "agent/gluster/a.go", "agent/mirror/b.go"} {
 		write(t, filepath.Join(dir, file), "")

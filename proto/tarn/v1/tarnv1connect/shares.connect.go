@@ -318,7 +318,7 @@ type ShareTypeServiceClient interface {
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
 	// Lists the share types that the project may use.
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
-	// Changes a share type's name, description or visibility. Its shares show the new name.
+	// Changes a share type's name, description or visibility. Shares made since 0.7 show the new name.
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
 	// Deletes a share type. Refused while shares of the type exist.
 	DeleteShareType(context.Context, *v1.GetRequest) (*v1.Empty, error)
@@ -540,7 +540,7 @@ type ShareTypeServiceHandler interface {
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
 	// Lists the share types that the project may use.
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
-	// Changes a share type's name, description or visibility. Its shares show the new name.
+	// Changes a share type's name, description or visibility. Shares made since 0.7 show the new name.
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
 	// Deletes a share type. Refused while shares of the type exist.
 	DeleteShareType(context.Context, *v1.GetRequest) (*v1.Empty, error)
@@ -724,8 +724,8 @@ type ShareServiceClient interface {
 	UpdateShare(context.Context, *v1.UpdateShareRequest) (*v1.Share, error)
 	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
-	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica. Done when GetShare
-	// answers NOT_FOUND.
+	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more replicas than tarn:replicas asks for.
+	// Those of tarn:replicas are deleted with it. Done when GetShare answers NOT_FOUND.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
 	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas, snapshots, rules
 	// and quota until scheduled_to_be_deleted_at; then all of these are deleted. Done when GetShare shows
@@ -1159,8 +1159,8 @@ type ShareServiceHandler interface {
 	UpdateShare(context.Context, *v1.UpdateShareRequest) (*v1.Share, error)
 	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
-	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica. Done when GetShare
-	// answers NOT_FOUND.
+	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more replicas than tarn:replicas asks for.
+	// Those of tarn:replicas are deleted with it. Done when GetShare answers NOT_FOUND.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
 	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas, snapshots, rules
 	// and quota until scheduled_to_be_deleted_at; then all of these are deleted. Done when GetShare shows
@@ -1504,7 +1504,8 @@ type ReplicaServiceClient interface {
 	// and activation. With force it starts the same way, but if it cannot finish, it continues without the active
 	// replica after that replica's lease has expired, and reports the loss. If the consent does not cover the
 	// expected loss, the call fails with FAILED_PRECONDITION and nothing is stopped. A replica that is already
-	// active is returned unchanged. Done when GetPromotion has ended_at, and GetReplica shows STATUS_AVAILABLE.
+	// active is returned unchanged. Done when GetPromotion shows PROMOTION_OUTCOME_COMPLETED, and
+	// GetReplica shows STATUS_AVAILABLE.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
 	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
 	// nothing.
@@ -2086,7 +2087,8 @@ type ReplicaServiceHandler interface {
 	// and activation. With force it starts the same way, but if it cannot finish, it continues without the active
 	// replica after that replica's lease has expired, and reports the loss. If the consent does not cover the
 	// expected loss, the call fails with FAILED_PRECONDITION and nothing is stopped. A replica that is already
-	// active is returned unchanged. Done when GetPromotion has ended_at, and GetReplica shows STATUS_AVAILABLE.
+	// active is returned unchanged. Done when GetPromotion shows PROMOTION_OUTCOME_COMPLETED, and
+	// GetReplica shows STATUS_AVAILABLE.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
 	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
 	// nothing.
@@ -2910,7 +2912,7 @@ func (UnimplementedSnapshotServiceHandler) ListSnapshotInstances(context.Context
 
 // AccessRuleServiceClient is a client for the tarn.v1.AccessRuleService service.
 type AccessRuleServiceClient interface {
-	// Lets an IP address or a network mount a share. It does not wait for a copy whose host is down. Done when
+	// Lets an IP address or a network mount a share. Done when
 	// GetAccessRule shows ACCESS_RULE_STATE_ACTIVE, or an error.
 	AllowAccess(context.Context, *v1.AllowAccessRequest) (*v1.AccessRule, error)
 	// Returns an access rule.
@@ -3025,7 +3027,7 @@ func (c *accessRuleServiceClient) DenyAccess(ctx context.Context, req *v1.GetReq
 
 // AccessRuleServiceHandler is an implementation of the tarn.v1.AccessRuleService service.
 type AccessRuleServiceHandler interface {
-	// Lets an IP address or a network mount a share. It does not wait for a copy whose host is down. Done when
+	// Lets an IP address or a network mount a share. Done when
 	// GetAccessRule shows ACCESS_RULE_STATE_ACTIVE, or an error.
 	AllowAccess(context.Context, *v1.AllowAccessRequest) (*v1.AccessRule, error)
 	// Returns an access rule.
