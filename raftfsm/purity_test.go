@@ -20,7 +20,7 @@ var allowedImports = map[string]bool{
 	"github.com/google/btree": true, "github.com/hashicorp/raft": true, "google.golang.org/protobuf/proto": true,
 	"google.golang.org/protobuf/types/known/durationpb": true, "google.golang.org/protobuf/types/known/timestamppb": true,
 	"google.golang.org/protobuf/reflect/protoreflect": true,
-	"tarn/internal/extraspec":                         true, "tarn/internal/promotion": true, "tarn/proto/tarn/v1": true, "tarn/proto/tarn/raft/v1": true,
+	"tarn/internal/extraspec":                         true, "tarn/internal/promotion": true, "tarn/internal/cause": true, "tarn/proto/tarn/v1": true, "tarn/proto/tarn/raft/v1": true,
 }
 
 var forbiddenCalls = map[string]bool{
@@ -83,7 +83,7 @@ func TestPurity(t *testing.T) {
 	if err != nil || len(files) < 20 {
 		t.Fatalf("source files: %v, %v", files, err)
 	}
-	for _, name := range append(files, "../internal/promotion/promotion.go") {
+	for _, name := range append(files, "../internal/promotion/promotion.go", "../internal/cause/cause.go") {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}

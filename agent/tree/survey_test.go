@@ -108,7 +108,7 @@ func TestBackupTakesAllButOtherShares(t *testing.T) {
 	for _, d := range got.GetLeftOut() {
 		left = append(left, fmt.Sprint(d.GetDataset(), " ", d.GetShareId() != ""))
 	}
-	if !slices.Equal(left, []string{"p/t/new-copy true", "p/t/share true", "p/t/swap false"}) {
+	if !slices.Equal(left, []string{"p/t/new-copy true", "p/t/share true", "p/t/share/child false", "p/t/swap false"}) {
 		t.Errorf("left out: %q", left)
 	}
 }

@@ -33,6 +33,8 @@ type facts struct {
 	// guests are replicas of other shares that are being made from a snapshot of this one.
 	guests []*tarnv1.Replica
 	clone  *tarnv1.CloneSource
+	// targetChecks is the result of TargetChecks.
+	targetChecks bool
 	// pool or network is the source of the share's addresses; both may be nil.
 	pool    *tarnv1.AddressPool
 	network *tarnv1.ShareNetwork
@@ -209,7 +211,7 @@ func (f *facts) fillPromotion(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	}
 	switch r.GetId() {
 	case fencing.GetOwnerReplicaId():
-		a.OpId, a.ReusesHead = fencing.GetOpId(), TargetChecks(f.view, fencing)
+		a.OpId, a.ReusesHead = fencing.GetOpId(), f.targetChecks
 	case fencing.GetTargetReplicaId():
 		a.OpId = fencing.GetOpId()
 		a.Seal = isForcedTarget(fencing, r)

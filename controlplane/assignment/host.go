@@ -108,6 +108,7 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 			f.guests = append(f.guests, beingCloned(view, clone)...)
 		}
 	}
+	f.targetChecks = f.share.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && TargetChecks(view, f.share.GetFencing())
 	return f
 }
 

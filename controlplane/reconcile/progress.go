@@ -53,7 +53,7 @@ func (r *round) stopAllowance(s *shareFacts) time.Duration {
 // since another tool's snapshots may keep arriving from an owner that cannot stop.
 func (r *round) lastAdvance(f *tarnv1.Fencing) (at time.Time) {
 	owner, _ := r.view.Replica(f.GetOwnerReplicaId())
-	if seen := r.obs.Replica(owner); seen != nil {
+	if seen := r.obs.Replica(owner); seen != nil && !seen.Report.GetWritable() {
 		at = seen.Stepped
 	}
 	target, _ := r.view.Replica(f.GetTargetReplicaId())

@@ -21,7 +21,7 @@ func cutPromotion(s *site, s1, s2 *server) {
 		to.until(fmt.Sprintf("tarn group promote srv --to %s --wait; grep old /tank/srv/idle/file && touch /tank/srv/a/b/new && tarn check", to.name))
 		to.feed("cat >/var/expected", from.sh("cat /var/confirmed")+"\n")
 		if lost := to.sh(`for n in $(cat /var/expected); do grep -qx $n /tank/srv/a/b/` + from.name + `-$n || echo $n; done`); lost != "" {
-			testenv.Broken(s.t, "confirmed writes are lost: %s", lost)
+			testenv.Broken(s.t.T, "confirmed writes are lost: %s", lost)
 		}
 	}
 }

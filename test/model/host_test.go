@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -348,6 +349,17 @@ func (b *box) Versions(_ context.Context, name string) ([]zfs.Version, error) {
 		return nil, missing("list", name)
 	}
 	return b.versions(d), nil
+}
+
+func (b *box) Named(ctx context.Context, names ...string) ([]zfs.Version, error) {
+	dataset, name, _ := strings.Cut(names[0], "@")
+	all, err := b.Versions(ctx, dataset)
+	for _, v := range slices.Backward(all) {
+		if strings.HasPrefix(v.Name, timeInName.ReplaceAllString(name, "")) { // the model's names have a number in place of the time
+			return []zfs.Version{v}, nil
+		}
+	}
+	return []zfs.Version{{}}, err
 }
 
 func (b *box) versions(d *dataset) (list []zfs.Version) {
