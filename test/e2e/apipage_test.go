@@ -21,7 +21,7 @@ func TestAPIPage(t *testing.T) {
 	}
 }
 
-// TestAPIPageInGo runs the page's program in a module of its own. It needs the sources and Go.
+// TestAPIPageInGo runs the page's program in a module of its own, and grpcurl. It needs the sources and Go.
 func TestAPIPageInGo(t *testing.T) {
 	_, page, shell := apiPage(t)
 	out := shell("cat >main.go <<'END'\n" + page["go"] + `END
@@ -32,13 +32,17 @@ func TestAPIPageInGo(t *testing.T) {
 	if !strings.Contains(out, "1 of 2\n1 of 2\n") || !strings.Contains(out, " is active\nREFUSAL_REASON_HAS_REPLICAS false") {
 		t.Errorf("the program printed:\n%s", out)
 	}
+	out = shell(`grpcurl() { go run github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4 "$@"; }` + "\n" + page["sh grpcurl"])
+	if !strings.Contains(out, `"name": "web"`) {
+		t.Errorf("grpcurl printed:\n%s", out)
+	}
 }
 
 // apiPage starts a cluster and does the operator's part. It returns the page's blocks by kind, and
 // the user's shell.
 func apiPage(t *testing.T) (c *cluster, page map[string]string, shell func(script string) string) {
 	t.Helper()
-	c, page = start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2}), map[string]string{}
+	c, page = start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2}), apiBlocks(t)
 	c.must("share-type", "create", "gold", "--replication-type", "readable", "--rpo", "5s")
 	bin, dir := t.TempDir(), t.TempDir()
 	proto, err := filepath.Abs("../../proto")
@@ -47,9 +51,6 @@ func apiPage(t *testing.T) (c *cluster, page map[string]string, shell func(scrip
 	}
 	if err != nil {
 		t.Fatal(err)
-	}
-	for _, b := range blocks(t, "use/api.md", "sh", "sh operator", "go", "python") {
-		page[b.kind] += b.text
 	}
 	shell = func(script string) string {
 		cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", script)
@@ -64,4 +65,12 @@ func apiPage(t *testing.T) (c *cluster, page map[string]string, shell func(scrip
 	}
 	shell(page["sh operator"])
 	return c, page, shell
+}
+
+func apiBlocks(t *testing.T) map[string]string {
+	page := map[string]string{}
+	for _, b := range blocks(t, "use/api.md", "sh", "sh operator", "sh grpcurl", "go", "python", "haproxy") {
+		page[b.kind] += b.text
+	}
+	return page
 }

@@ -38,7 +38,7 @@ func startKeystoneSite(t *testing.T) *keystoneSite {
 	s.must("pki", "issue", "agent", "--ca", filepath.Dir(sure(filepath.Glob(s.Dir() + "/pki/*/ca.key"))[0]), "--dir", s.dir, "--ip", "127.0.0.1")
 	s.stopKeystone = s.daemon("/usr/bin/python3", sure(filepath.Abs("testdata/serve_keystone.py")), s.keystone)
 	s.write(s.dir+"/password", "secret")
-	proxy := strings.Replace(blocks(t, "use/api.md", "haproxy")[0].text, "bind :7400", "bind "+strings.Replace(s.front, "localhost", "127.0.0.1", 1), 1)
+	proxy := strings.Replace(apiBlocks(t)["haproxy"], "bind :7400", "bind "+strings.Replace(s.front, "localhost", "127.0.0.1", 1), 1)
 	for i, n := range s.Nodes()[:3] {
 		proxy = strings.Replace(proxy, fmt.Sprintf("10.0.0.%d:7400", i+1), n.Address(), 1)
 		file := filepath.Join(s.Dir(), "config", n.Name+".toml")
