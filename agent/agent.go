@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/offsite"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
 )
@@ -15,6 +16,7 @@ import (
 // Agent runs one storage host as a member of the cluster. Create it with New and call Run once. Each
 // component refers to the other components that it needs; none refers back to the Agent.
 type Agent struct {
+	turns    *offsite.Turns
 	cfg      Config
 	registry *prometheus.Registry
 	liveness *liveness   // tracks whether the main loops make progress
@@ -141,7 +143,7 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 		clients: &a.nfs.clients, offsite: a.offsite,
 	}
 	factory, err := newWorkerFactory(cfg, a.storage, places, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
-	a.workers.factory, factory.offsite = factory, a.offsite
+	a.workers.factory, factory.offsite, a.turns = factory, a.offsite, &factory.turns
 	host := &registration{
 		cfg: cfg, control: a.control, storage: a.storage, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, held: held,
 		able: counters.StorageCapability, exports: exportFeatures(cfg.Export.Server), server: a.exports, mirrors: a.mirrors,

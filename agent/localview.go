@@ -41,7 +41,7 @@ type LocalView struct {
 	// Copies and Backups count the other replicas at work.
 	Copies, Backups int
 	// Behind has, for each copy on an imported pool, its lag beyond one interval of snapshots. It is the longest duration
-	// during a transfer, or if the lag is unknown.
+	// during a transfer, or if the lag is unknown. It is 0 in the pause after a turn.
 	Behind []time.Duration
 }
 
@@ -77,11 +77,14 @@ func (a *Agent) localView() LocalView {
 }
 
 func (a *Agent) behind() (all []time.Duration) {
+	resting := a.turns.Resting()
 	for _, as := range a.workers.assignments() {
 		switch r := a.workers.report(as.GetReplicaId()); {
 		case as.GetRole() != tarnv1.Role_ROLE_SECONDARY || a.pools.Unprepared(as.GetPool()) != nil:
 		case r.GetLag() == nil || r.GetTransfer() != nil:
 			all = append(all, math.MaxInt64)
+		case resting[as.GetReplicaId()]:
+			all = append(all, 0)
 		default:
 			all = append(all, r.GetLag().AsDuration()-as.GetCadence().AsDuration())
 		}

@@ -46,6 +46,19 @@ type group struct {
 // Pace returns the pace for a new worker on a pool.
 func (t *Turns) Pace(pool string) *Pace { return &Pace{turns: t, pool: pool} }
 
+// Resting returns the ids of the replicas that have had their turn, and wait for the next one.
+func (t *Turns) Resting() map[string]bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ids := map[string]bool{}
+	for _, g := range t.groups {
+		for p := range g.members {
+			ids[p.Assignment.GetReplicaId()] = !p.due && !p.busy && time.Now().Round(0).Sub(g.caughtUp).Abs() < pauseOf(p.Assignment)
+		}
+	}
+	return ids
+}
+
 // join adds a replica to its group, and ends the group's rest: its pool may have been away.
 func (t *Turns) join(p *Pace) {
 	id := p.Assignment.GetGroupId()

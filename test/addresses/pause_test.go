@@ -111,15 +111,15 @@ func BenchmarkTreePause(b *testing.B) {
 // moveByHand times the move of another tree, without NFS.
 func (s *site) moveByHand(n int) time.Duration {
 	from, to := s.poolOf("agent1")+"/plain", s.poolOf("agent2")+"/plain"
-	names := strings.NewReplacer("$A", from, "$B", to, "$ALL", "''"+strings.Join(treeOf(n), " "), "$LAST", treeOf(n)[n-1])
+	names := strings.NewReplacer("$A", from, "$B", to, "$MEMBERS", "''"+strings.Join(treeOf(n), " "), "$LAST", treeOf(n)[n-1])
 	s.createTree(from, "/srv/g", n)
 	s.sh("", names.Replace("zfs snapshot -r $A@0; zfs send -R $A@0 | zfs receive -u -o readonly=on -o mountpoint=/srv/h $B; echo last >/srv/g$LAST/file"))
 	begun := time.Now()
 	s.sh("", names.Replace(`zfs unmount $A; zfs set readonly=on $A; zfs snapshot -r $A@1
-		for d in $ALL; do zfs send -i @0 $A$d@1 | zfs receive -u $B$d & done; wait
+		for d in $MEMBERS; do zfs send -i @0 $A$d@1 | zfs receive -u $B$d & done; wait
 		zfs set readonly=off $B; zfs mount -R $B`))
 	took := time.Since(begun)
-	s.sh("", names.Replace("grep last /srv/h$LAST/file; for d in $ALL; do zfs list $B$d@1; done; zfs destroy -r $A; zfs destroy -r $B"))
+	s.sh("", names.Replace("grep last /srv/h$LAST/file; for d in $MEMBERS; do zfs list $B$d@1; done; zfs destroy -r $A; zfs destroy -r $B"))
 	return took
 }
 

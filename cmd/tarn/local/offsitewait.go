@@ -14,7 +14,7 @@ type OffsiteWaitCmd struct {
 	Timeout time.Duration `help:"How long to wait." default:"12h"`
 }
 
-// Run waits until the copies have the states that home had when the command began.
+// Run waits until each copy is up to date, or has had its turn.
 func (c *OffsiteWaitCmd) Run(ctx context.Context, a *App) error {
 	began := time.Now()
 	return onBox(func(b box) error {
