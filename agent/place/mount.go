@@ -291,11 +291,14 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 	return err
 }
 
-// unmountDirectly unmounts a member of the kernel's ZFS without a process. zfs unmount would also remove the
-// mountpoint, which changes the parent, and read all exports again.
+// unmountDirectly unmounts a member of the kernel's ZFS without a process. zfs unmount would read all exports again.
+// Like that, it removes the mountpoint, although this changes the parent: a file that a program wrote there meanwhile
+// would be hidden by the next mount.
 func unmountDirectly(r Record) {
 	table, _ := mounts.Current()
 	if m, _ := table.At(r.mountpoint()); m.Type == "zfs" && m.Source == r.Dataset {
-		_ = unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) // zfs unmount reports a failure
+		if unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) == nil && r.Nested { // zfs unmount reports a failure
+			_ = unix.Rmdir(m.Dir)
+		}
 	}
 }
