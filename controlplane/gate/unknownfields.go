@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -74,6 +75,10 @@ func (g *Gate) nameUnknownFields(next connect.UnaryFunc) connect.UnaryFunc {
 		res, err := next(ctx, req)
 		if err == nil {
 			res.Header().Set(client.UnknownFieldsHeader, strconv.QuoteToASCII(names))
+		} else if _, invalid := errors.AsType[*InvalidError](err); invalid { // the missing field may be the misspelt one
+			refusal := ToConnect(err, "")
+			refusal.Meta().Set(client.UnknownFieldsHeader, strconv.QuoteToASCII(names))
+			return nil, refusal
 		}
 		return res, err
 	}

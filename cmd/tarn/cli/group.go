@@ -55,7 +55,8 @@ func (c *groupShow) Run(ctx context.Context, a *app, _ *client.Client) error {
 		return err
 	}
 	if err = a.printGroup(ctx, group); err == nil && a.Output == "table" && !a.Quiet {
-		a.printUncopied(ctx, a.stdout, group, "HOST")
+		owner, _ := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: group.GetFencing().GetOwnerReplicaId()}) // the group is shown all the same
+		printLeftOut(a.stdout, "", slices.DeleteFunc(owner.GetObserved().GetLeftOut(), func(d *tarnv1.LeftOutDataset) bool { return !d.GetBelowShare() }), "HOST")
 	}
 	return err
 }

@@ -100,7 +100,7 @@ func (f secretFlags) printUserToken(ctx context.Context, a *app, answer *tarnv1.
 type userRenew struct {
 	User    string        `arg:"" help:"Name or id of the user."`
 	TTL     time.Duration `name:"ttl" help:"How long the token is valid. Defaults to the lifetime of the present one."`
-	Overlap time.Duration `help:"Keep the present token valid for this long, so that a program can change over."`
+	Overlap time.Duration `help:"Keep the present token valid for this long, such as 24h, so that a program can change over."`
 	secretFlags
 }
 

@@ -36,6 +36,9 @@ func (c *SetupCmd) move(ctx context.Context, a *App) error {
 			return err
 		}
 	}
+	if cause, ok := install.LocalCause(); ok && c.Address == "" {
+		fmt.Fprintf(a.Stderr, "warning: %s\nnext: %s\n", cause.Text, cause.Fix)
+	}
 	steps, waits := c.moveSteps(a, d, others)
 	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err
@@ -44,6 +47,9 @@ func (c *SetupCmd) move(ctx context.Context, a *App) error {
 		host, _, _ := net.SplitHostPort(d.node.Advertise)
 		return command.Fail(command.ExitUnavailable, "this machine is changed, and waits for the other control-plane nodes, which do not answer").
 			Next("if their addresses have changed too, run on each: tarn setup --address ITS_ADDRESS --node %s", host)
+	}
+	if len(others) > 0 {
+		fmt.Fprintln(a.Stderr, "this waits for a leader, which needs `tarn setup --address ITS_ADDRESS` on each machine whose address has changed")
 	}
 	if err := c.runSteps(ctx, a, waits); err != nil {
 		return err
@@ -58,6 +64,9 @@ func (c *SetupCmd) move(ctx context.Context, a *App) error {
 func (c *SetupCmd) checkMove(d daemons) (others []string, _ error) {
 	if d.agent != nil && d.agent.Offsite.Enabled && c.Address != "" {
 		return nil, command.Usage("an off-site host needs no address").Next("if that of home has changed: tarn setup --node ADDRESS")
+	}
+	if bare, _, cut := strings.Cut(c.Address, "/"); cut {
+		return nil, command.Usage("--address takes no prefix length").Next("give --address %s", bare)
 	}
 	if f := install.CheckAddress(c.Address); c.Address != "" && f.Level != install.OK {
 		return nil, command.Fail(command.ExitRefused, "%s", f.Text).Next("give the machine that address first; `ip -brief address` lists what it has")
