@@ -31,6 +31,8 @@ type Home interface {
 	Unmount(ctx context.Context, name string, force bool) error
 	// Replay mounts and unmounts the dataset, so that ZFS reads its intent log.
 	Replay(ctx context.Context) error
+	// Leave tries to unmount the dataset at once with the rest of its tree. Unmount must follow.
+	Leave(ctx context.Context)
 	// AwaitMounts returns ErrWaits while other datasets of the tree are not mounted.
 	AwaitMounts(ctx context.Context) error
 

@@ -98,6 +98,9 @@ func (h belowBase) AwaitMounts(ctx context.Context) error {
 	return h.inTurn(ctx, place.AwaitMounts)
 }
 
+func (belowBase) Leave(context.Context)    {}
+func (h inTree) Leave(ctx context.Context) { _ = h.inTurn(ctx, place.Leave) }
+
 func (h inTree) Unmount(ctx context.Context, name string, force bool) error {
 	if err := h.inTurn(ctx, place.Clear); err != nil {
 		return err

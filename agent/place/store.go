@@ -94,11 +94,12 @@ type Config struct {
 
 // Store is the record of one host. It is safe for concurrent use. A nil Store has no places.
 type Store struct {
-	cfg    Config
-	change sync.Mutex               // serializes claims and releases
-	replay sync.Mutex               // serializes the mounts of Replay
-	all    atomic.Pointer[contents] // replaced, never modified
-	turns  turns
+	cfg        Config
+	change     sync.Mutex               // serializes claims and releases
+	replay     sync.Mutex               // serializes the mounts of Replay
+	all        atomic.Pointer[contents] // replaced, never modified
+	turns      turns
+	departures departures
 	// sources are the places of kind Source, by replica. They are kept apart, so that no check of the others accepts them.
 	sources atomic.Pointer[sources]
 }

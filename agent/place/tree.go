@@ -31,6 +31,8 @@ const (
 	// Clear waits until no member is mounted below a member, and unmounts the other datasets there, unless they
 	// were spared. On the kernel's ZFS it then tries to unmount the member.
 	Clear Op = "clear"
+	// Leave unmounts a member of the kernel's ZFS at once with the others that ask. It may leave the work to Clear.
+	Leave Op = "leave"
 	// AwaitMounts waits until all members of Place.Tree are mounted.
 	AwaitMounts Op = "await"
 	// Move renames a member that is not mounted to Place.Dataset.
@@ -85,6 +87,9 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.mountOnce(ctx, r)
 	case Clear:
 		return s.clear(ctx, r)
+	case Leave:
+		s.leave(r)
+		return nil
 	case Move:
 		return s.move(ctx, r, p.Dataset)
 	case Reunite:

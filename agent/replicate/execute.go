@@ -240,6 +240,9 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	if w.s.unclaimed() { // root does not know it as a part of its tree
 		return w.cfg.Engine.Unmount(ctx, name, force)
 	}
+	if demotes(w.s.a) && f == nil {
+		w.home().Leave(ctx)
+	}
 	return w.home().Unmount(ctx, name, force)
 }
 

@@ -1,0 +1,80 @@
+package place
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tarn/internal/mounts"
+	"tarn/zfs"
+	"tarn/zfs/zfstest/realzfs"
+)
+
+func TestDepartureWaitsFromTheLastArrival(t *testing.T) {
+	const gap = leavePatience / 2
+	for size, want := range map[int]time.Duration{4: 3 * gap, 5: 3*gap + leavePatience} {
+		synctest.Test(t, func(t *testing.T) {
+			var ds departures
+			var members sync.WaitGroup
+			var runs []int
+			begun := time.Now()
+			for i := range 4 {
+				members.Go(func() {
+					<-time.After(time.Duration(i) * gap)
+					ds.join("t", mounts.Mount{ID: fmt.Sprint(i)}, size, func(list []mounts.Mount) { runs = append(runs, len(list)) })
+					if took := time.Since(begun); took != want || !slices.Equal(runs, []int{4}) {
+						t.Errorf("member %d of %d: unmounts %v after %v, want one of 4 after %v", i, size, runs, took, want)
+					}
+				})
+			}
+			members.Wait()
+		})
+	}
+}
+
+// A tree that leaves at once stays unchanged. Beside a member in use, no mountpoint stays uncovered.
+func TestKernelTreeLeaves(t *testing.T) {
+	if !realzfs.Kernel() {
+		t.Skip("needs the kernel's ZFS")
+	}
+	pool, ctx := realzfs.NewPool(t, 256), t.Context()
+	e, err := zfs.New(zfs.Config{Pools: []string{pool.Name}})
+	must(t, err)
+	s, err := Open(Config{Dir: t.TempDir(), Engine: e, Bases: map[string]string{pool.Name + "/tarn": pool.Dir + "/tarn"}})
+	must(t, err)
+	root, dir, members := pool.Name+"/web", pool.Dir+"/web", []string{"", "/a", "/a/busy", "/a/idle", "/b", "/b/idle"}
+	all := func(op Op) {
+		var tasks sync.WaitGroup
+		for i := range members {
+			tasks.Go(func() { must(t, s.Do(ctx, op, Place{Replica: fmt.Sprint(i)})) })
+		}
+		tasks.Wait()
+	}
+	for i, name := range members {
+		must(t, e.Create(ctx, root+name, nil, false), e.Mount(ctx, root+name))
+		must(t, s.Claim(ctx, Place{Replica: fmt.Sprint(i), Dataset: root + name, Path: dir + name, Tree: "t", Nested: name != ""}))
+	}
+	must(t, realzfs.Zfs("snapshot", "-r", root+"@before"), os.WriteFile(dir+"/a/busy/file", []byte("last"), 0o600))
+	all(Leave)
+	for i, name := range members {
+		if d, err := e.Dataset(ctx, root+name); err != nil || d.Mounted || (d.Written > 0) != (name == "/a/busy") {
+			t.Errorf("%s: mounted %v, written %d: %v", root+name, d.Mounted, d.Written, err)
+		}
+		must(t, s.Do(ctx, Mount, Place{Replica: fmt.Sprint(i)}))
+	}
+
+	file, err := os.Open(dir + "/a/busy/file")
+	must(t, err)
+	defer file.Close()
+	all(Leave)
+	for i, name := range members {
+		_, missing := os.Stat(dir + name)
+		if at, stays := zfs.MountedAt(root+name), i <= 2; (len(at) > 0) != stays || (missing == nil) != stays {
+			t.Errorf("%s is mounted at %v: %v", root+name, at, missing)
+		}
+	}
+}
