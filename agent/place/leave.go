@@ -1,11 +1,11 @@
 package place
 
 import (
-	"cmp"
+	"context"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -13,31 +13,12 @@ import (
 	"tarn/zfs"
 )
 
-// A member that is unmounted alone loses its mountpoint, because the next mount would hide a file that a program wrote
-// there. That changes its parent, which then has to be sent. A tree that is unmounted at once keeps its mountpoints.
-
-const (
-	// leavePatience is how long members wait for the next one.
-	leavePatience = 2 * time.Second
-	// maxLeaving limits the members that wait, since each occupies one of the helper's calls.
-	maxLeaving = 256
-)
-
-// departure has the mounts of a tree that are ready to be unmounted.
-type departure struct {
-	mounts []mounts.Mount
-	timer  *time.Timer
-	done   chan struct{}
-}
-
-// departures has the departure that members can still join, by tree. The zero value is ready for use.
-type departures struct {
-	mu   sync.Mutex
-	open map[string]*departure
-}
+// The mountpoint of an unmounted member must take no files, because the next mount would hide them. So a member that is
+// unmounted alone loses its mountpoint. But that changes its parent, which a promotion then has to send. A tree that
+// leaves at once has read-only parents instead, and its mountpoints are removed when the parents are mounted again.
 
 // leave implements Leave.
-func (s *Store) leave(r Record) {
+func (s *Store) leave(ctx context.Context, r Record) {
 	table, _ := mounts.Current()
 	m, _ := table.At(r.mountpoint())
 	if s.cfg.NoPaths || m.Type != "zfs" || m.Source != r.Dataset {
@@ -47,55 +28,12 @@ func (s *Store) leave(r Record) {
 	fellows := slices.DeleteFunc(s.fellows(r.Place), func(other Record) bool {
 		return !slices.ContainsFunc(mounted, func(m zfs.Mounted) bool { return m.Dataset == other.Dataset })
 	})
-	s.departures.join(r.Tree, m, min(1+len(fellows), maxLeaving), s.unmountTogether)
-}
-
-// join adds a mount to a tree's departure, and returns after that. One of the callers runs unmount, as soon as there are
-// size mounts or no further one arrives.
-func (ds *departures) join(tree string, m mounts.Mount, size int, unmount func([]mounts.Mount)) {
-	d := ds.add(tree, m, size)
-	select {
-	case <-d.done:
-	case <-d.timer.C:
-		if ds.close(tree, d) {
-			unmount(d.mounts)
-			close(d.done)
-		}
-		<-d.done
-	}
-}
-
-func (ds *departures) add(tree string, m mounts.Mount, size int) *departure {
-	ds.mu.Lock()
-	defer ds.mu.Unlock()
-	if ds.open == nil {
-		ds.open = map[string]*departure{}
-	}
-	d := cmp.Or(ds.open[tree], &departure{timer: time.NewTimer(leavePatience), done: make(chan struct{})})
-	if ds.open[tree] = d; !slices.Contains(d.mounts, m) { // an agent that has restarted asks again
-		d.mounts = append(d.mounts, m)
-	}
-	if len(d.mounts) < size {
-		d.timer.Reset(leavePatience)
-	} else {
-		d.timer.Reset(0)
-	}
-	return d
-}
-
-// close admits no further mounts to a departure, and reports whether it was open.
-func (ds *departures) close(tree string, d *departure) bool {
-	ds.mu.Lock()
-	defer ds.mu.Unlock()
-	open := ds.open[tree] == d
-	if open {
-		delete(ds.open, tree)
-	}
-	return open
+	pool, _, _ := strings.Cut(r.Dataset, "/")
+	s.departures.join(ctx, pool+"/"+r.Tree, m, 1+len(fellows), s.unmountTogether)
 }
 
 // unmountTogether unmounts from the inside out, and skips the mounts that are in use. A detached clone of each mount
-// postpones the wait for the disks until all have gone, so a mountpoint is uncovered only for some system calls.
+// postpones the wait for the disks until all have gone, so that they share it.
 func (s *Store) unmountTogether(list []mounts.Mount) {
 	var closing sync.WaitGroup
 	defer closing.Wait()
@@ -108,17 +46,64 @@ func (s *Store) unmountTogether(list []mounts.Mount) {
 		}
 		defer closing.Go(func() { _ = unix.Close(clone) })
 	}
-	slices.SortFunc(list, func(a, b mounts.Mount) int { return strings.Count(b.Dir, "/") - strings.Count(a.Dir, "/") })
-	nested, gone := map[string]bool{}, map[string]bool{}
+	nested := map[string]bool{}
 	for _, r := range s.records() {
 		nested[r.Dataset] = r.Nested
 	}
 	for _, m := range list {
-		gone[m.ID] = unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) == nil
-	}
-	for _, m := range list {
-		if gone[m.ID] && !gone[m.Parent] && nested[m.Source] {
-			_ = unix.Rmdir(m.Dir)
+		outermost := !slices.ContainsFunc(list, func(outer mounts.Mount) bool { return outer.ID == m.Parent })
+		if outermost && unmountFrom(m, list) && nested[m.Source] {
+			removeMountpoint(m.Dir)
 		}
+	}
+}
+
+// unmountFrom unmounts the listed mounts inside m, and then m. It reports whether m has gone.
+func unmountFrom(m mounts.Mount, list []mounts.Mount) bool {
+	inside := slices.DeleteFunc(slices.Clone(list), func(inner mounts.Mount) bool { return inner.Parent != m.ID })
+	set := func(attr unix.MountAttr) error {
+		return unix.MountSetattr(unix.AT_FDCWD, m.Dir, unix.AT_SYMLINK_NOFOLLOW, &attr)
+	}
+	// This fails while a file is open for writing, and before Linux 5.12.
+	shut := len(inside) > 0 && strings.HasPrefix(m.Options, "rw") && set(unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}) == nil
+	var kept []string
+	for _, inner := range inside {
+		if gone := unmountFrom(inner, list); gone && shut {
+			kept = append(kept, inner.Dir)
+		} else if gone {
+			removeMountpoint(inner.Dir)
+		}
+	}
+	gone := unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) == nil
+	if !gone && shut && set(unix.MountAttr{Attr_clr: unix.MOUNT_ATTR_RDONLY}) == nil {
+		for _, dir := range kept {
+			removeMountpoint(dir)
+		}
+	}
+	return gone
+}
+
+// roomForMountpoints is the free space of a parent with which its members can certainly make their mountpoints again.
+const roomForMountpoints = 16 << 20
+
+// removeMountpoints removes those of the members in list[0], which has just been mounted.
+func (s *Store) removeMountpoints(list []zfs.Dataset) {
+	var fs unix.Statfs_t
+	if len(list) == 1 || s.cfg.NoPaths || !zfs.KernelModule() || unix.Statfs(list[0].Mountpoint, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < roomForMountpoints {
+		return
+	}
+	members := s.byDataset()
+	for _, d := range list[1:] {
+		if members[d.Name] && !d.Mounted && strings.HasPrefix(d.Mountpoint, list[0].Mountpoint+"/") {
+			removeMountpoint(d.Mountpoint)
+		}
+	}
+}
+
+// removeMountpoint removes a directory if it is empty. It follows no link, which a client may have planted. It opens
+// nothing, because a process that starts meanwhile would inherit the descriptor, and keep the parent busy for a moment.
+func removeMountpoint(dir string) {
+	if at, _ := filepath.EvalSymlinks(dir); at == dir {
+		_ = unix.Rmdir(dir)
 	}
 }

@@ -25,13 +25,14 @@ func TestDepartureWaitsFromTheLastArrival(t *testing.T) {
 			for i := range 4 {
 				members.Go(func() {
 					<-time.After(time.Duration(i) * gap)
-					ds.join("t", mounts.Mount{ID: fmt.Sprint(i)}, size, func(list []mounts.Mount) { runs = append(runs, len(list)) })
+					ds.join(t.Context(), "t", mounts.Mount{ID: fmt.Sprint(i)}, size, func(list []mounts.Mount) { runs = append(runs, len(list)) })
 					if took := time.Since(begun); took != want || !slices.Equal(runs, []int{4}) {
 						t.Errorf("member %d of %d: unmounts %v after %v, want one of 4 after %v", i, size, runs, took, want)
 					}
 				})
 			}
 			members.Wait()
+			ds.join(t.Context(), "t", mounts.Mount{ID: "late"}, size, func([]mounts.Mount) { t.Error("a latecomer has waited") })
 		})
 	}
 }
@@ -47,10 +48,12 @@ func TestKernelTreeLeaves(t *testing.T) {
 	s, err := Open(Config{Dir: t.TempDir(), Engine: e, Bases: map[string]string{pool.Name + "/tarn": pool.Dir + "/tarn"}})
 	must(t, err)
 	root, dir, members := pool.Name+"/web", pool.Dir+"/web", []string{"", "/a", "/a/busy", "/a/idle", "/b", "/b/idle"}
-	all := func(op Op) {
+	leave := func() {
+		s, err := Open(s.cfg) // the former one takes all for latecomers
+		must(t, err)
 		var tasks sync.WaitGroup
 		for i := range members {
-			tasks.Go(func() { must(t, s.Do(ctx, op, Place{Replica: fmt.Sprint(i)})) })
+			tasks.Go(func() { must(t, s.Do(ctx, Leave, Place{Replica: fmt.Sprint(i)})) })
 		}
 		tasks.Wait()
 	}
@@ -59,10 +62,13 @@ func TestKernelTreeLeaves(t *testing.T) {
 		must(t, s.Claim(ctx, Place{Replica: fmt.Sprint(i), Dataset: root + name, Path: dir + name, Tree: "t", Nested: name != ""}))
 	}
 	must(t, realzfs.Zfs("snapshot", "-r", root+"@before"), os.WriteFile(dir+"/a/busy/file", []byte("last"), 0o600))
-	all(Leave)
+	leave()
 	for i, name := range members {
 		if d, err := e.Dataset(ctx, root+name); err != nil || d.Mounted || (d.Written > 0) != (name == "/a/busy") {
 			t.Errorf("%s: mounted %v, written %d: %v", root+name, d.Mounted, d.Written, err)
+		}
+		if name != "" && os.WriteFile(dir+name+"/hidden", nil, 0o600) == nil {
+			t.Errorf("the mountpoint of %s takes a file", root+name)
 		}
 		must(t, s.Do(ctx, Mount, Place{Replica: fmt.Sprint(i)}))
 	}
@@ -70,9 +76,9 @@ func TestKernelTreeLeaves(t *testing.T) {
 	file, err := os.Open(dir + "/a/busy/file")
 	must(t, err)
 	defer file.Close()
-	all(Leave)
+	leave()
 	for i, name := range members {
-		_, missing := os.Stat(dir + name)
+		missing := os.WriteFile(dir+name+"/new", nil, 0o600)
 		if at, stays := zfs.MountedAt(root+name), i <= 2; (len(at) > 0) != stays || (missing == nil) != stays {
 			t.Errorf("%s is mounted at %v: %v", root+name, at, missing)
 		}

@@ -116,6 +116,9 @@ func (s *Store) mount(ctx context.Context, r Record) error {
 	if err := s.mountBeneath(ctx, r, r.Nested || len(above) > 0, list); err != nil {
 		return err
 	}
+	if !list[0].Mounted {
+		s.removeMountpoints(list)
+	}
 	return s.mountAutomatic(ctx, r, list[1:])
 }
 
@@ -292,13 +295,11 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 }
 
 // unmountDirectly unmounts a member of the kernel's ZFS without a process. zfs unmount would read all exports again.
-// Like that, it removes the mountpoint, although this changes the parent: a file that a program wrote there meanwhile
-// would be hidden by the next mount.
 func unmountDirectly(r Record) {
 	table, _ := mounts.Current()
 	if m, _ := table.At(r.mountpoint()); m.Type == "zfs" && m.Source == r.Dataset {
 		if unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) == nil && r.Nested { // zfs unmount reports a failure
-			_ = unix.Rmdir(m.Dir)
+			removeMountpoint(m.Dir)
 		}
 	}
 }

@@ -88,7 +88,7 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 	case Clear:
 		return s.clear(ctx, r)
 	case Leave:
-		s.leave(r)
+		s.leave(ctx, r)
 		return nil
 	case Move:
 		return s.move(ctx, r, p.Dataset)
