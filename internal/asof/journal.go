@@ -20,7 +20,7 @@ type Stay struct {
 	From, Until time.Time
 }
 
-// Journal has stays of the datasets of one tree.
+// Journal records which name each dataset of one tree has had, and when.
 type Journal []Stay
 
 // ID returns the end of a share's id, which tells the members of a tree apart.

@@ -118,6 +118,8 @@ func TestAnsibleInstalls(t *testing.T) {
 	s2.sh("zfs create tank/home; echo old >/tank/home/old; tarn replicate tank/home --to s3")
 	s3.until("tarn replica list --availability-zone west | grep -w in_sync")
 	f.changes(f.play("install.yml"))
+	f.changes(f.play("install.yml -e tarn_dns_name=tarn.example.org"), "s1", "s2", "s3")
+	f.changes(f.play("install.yml -e tarn_dns_name=tarn.example.org"))
 
 	f.client.sh("cd /opt/ansible; cp inventory.example.yml inventory.yml")
 	f.says(f.play("install.yml -vvv", "s4"), "there is no pool vault")

@@ -23,6 +23,7 @@ func newNetwork(s *site, s1, s2 *server) {
 	s1.takesWrites(home)
 	s2.isBack()
 	s3.until("tarn check")
+	s3.sh("cd /var/lib/tarn/pki; mv ca.key away; (! tarn setup --dns-name tarn.example.org 2>/tmp/said); mv away ca.key; grep 'has no ca.key' /tmp/said")
 	s3.sh("tarn setup --dns-name tarn.example.org")
 	s3.until("openssl x509 -in /var/lib/tarn/pki/node.pem -noout -ext subjectAltName | grep tarn.example.org")
 }

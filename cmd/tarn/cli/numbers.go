@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/alecthomas/kong"
 )
@@ -63,5 +64,22 @@ func decodeDecimal(ctx *kong.DecodeContext, target reflect.Value) error {
 		return fmt.Errorf("%q is no whole number", text)
 	}
 	target.SetInt(n)
+	return nil
+}
+
+// decodeDuration parses Go's durations, and also days and weeks.
+func decodeDuration(ctx *kong.DecodeContext, target reflect.Value) error {
+	var text string
+	if err := ctx.Scan.PopValueInto("duration", &text); err != nil {
+		return err
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil && text != "" {
+		d, err = parseSpan(text)
+	}
+	if err != nil {
+		return fmt.Errorf("%q is no duration: give a number and its unit, as in 90s, 15m, 12h or 30d", text)
+	}
+	target.SetInt(int64(d))
 	return nil
 }

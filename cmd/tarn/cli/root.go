@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/alecthomas/kong"
@@ -188,6 +190,7 @@ func newParser(grammar *root, a *app, exit func(int), more ...kong.Option) (*kon
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true, WrapUpperBound: 110}),
 		kong.Resolvers(envResolver(a.Env)),
 		decimals(),
+		kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(decodeDuration)),
 	)...)
 	if err != nil {
 		return nil, fmt.Errorf("build command line: %w", err)

@@ -18,6 +18,7 @@ type OffsiteWaitCmd struct {
 func (c *OffsiteWaitCmd) Run(ctx context.Context, a *App) error {
 	began := time.Now()
 	return onBox(func(b box) error {
+		_, _ = b.copies(ctx, a, "") // it names the pools that are away, as rotating disks are
 		return a.API.AwaitReady(ctx, "the copies", c.Timeout, func(context.Context) string {
 			view, err := agent.ReadLocalView(b.cfg)
 			switch late := slices.DeleteFunc(view.Behind, func(by time.Duration) bool { return by <= time.Since(began) }); {

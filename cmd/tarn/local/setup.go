@@ -83,7 +83,7 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 	case c.Writable:
 		return c.addWritable(ctx, a)
 	case len(c.DNSName) > 0:
-		return c.runStepsAndDoctor(ctx, a, []step{setStep(install.NodeFile, "dns_names", install.List(c.DNSName)), a.startNode()})
+		return c.setNames(ctx, a)
 	case (c.Address != "" || len(c.Node) > 0) && len(c.Pool) == 0 && c.Join == "":
 		return c.move(ctx, a)
 	}
@@ -173,6 +173,8 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 		return s, command.Usage("which pool?").Next("give --pool with a name of `zpool list`, or --witness on a machine without storage")
 	case c.Witness && i.Node == "" && !c.NewCluster:
 		return s, command.Usage("a witness joins a cluster that has fewer than four control-plane nodes").Next("`tarn setup --invite` there prints the command")
+	case len(c.DNSName) > 0 && !s.Node:
+		return s, command.Usage("this machine gets no control-plane node, so it needs no DNS name").Next("leave --dns-name out")
 	case !serverName.MatchString(s.Name) || !serverName.MatchString(s.Zone):
 		return s, command.Usage("name %q and zone %q may have up to 63 letters, digits, '.', '_' and '-'", s.Name, s.Zone).Next("give --name")
 	case !identity.ValidCluster(c.Cluster):

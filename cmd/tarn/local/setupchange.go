@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -199,4 +200,17 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 
 func tellDeadman() step {
 	return step{"let the dead-man know the pools", func(ctx context.Context) error { return install.Systemctl(ctx, "try-restart", "tarn-deadman.service") }}
+}
+
+// setNames has the node issue itself a certificate with the names of --dns-name.
+func (c *SetupCmd) setNames(ctx context.Context, a *App) error {
+	d, err := readDaemons()
+	if err != nil {
+		return err
+	}
+	if !install.Exists(filepath.Join(d.node.PKIDir, identity.CAKeyFile)) {
+		return command.Fail(command.ExitRefused, "this node has no ca.key, so it cannot add a name to its certificate").
+			Next("copy ca.key from another node into %s, with the owner and mode of node.key, and repeat the command", d.node.PKIDir)
+	}
+	return c.runStepsAndDoctor(ctx, a, []step{setStep(install.NodeFile, "dns_names", install.List(c.DNSName)), a.startNode()})
 }
