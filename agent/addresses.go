@@ -41,11 +41,31 @@ type leasedExports struct {
 // Apply implements replicate.Exporter.
 func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if !readOnly {
-		e.order.awaitMembers(ctx, e.replicaID, func() bool { _, held := e.lease.end(e.replicaID); return held })
-		if _, held := e.lease.end(e.replicaID); !held && e.lease.workers.assignment(e.replicaID).GetGroupId() != "" {
+		held := func() bool { _, held := e.lease.end(e.replicaID); return held }
+		if want.GetService() != nil {
+			e.order.serveAddressFirst(ctx, e.replicaID, held, func() error { return e.applyAtService(ctx, mountpoint, want) })
+		}
+		if e.order.awaitMembers(ctx, e.replicaID, held); !held() && e.lease.workers.assignment(e.replicaID).GetGroupId() != "" {
 			return nil, nil, errLeaseEnded
 		}
 	}
+	paths, refused, err := e.applyLeased(ctx, mountpoint, want, readOnly)
+	if err == nil && readOnly {
+		e.order.forget(e.replicaID)
+	} else if err == nil {
+		e.order.exported.Store(e.replicaID, true)
+	}
+	return paths, refused, err
+}
+
+func (e leasedExports) applyAtService(ctx context.Context, mountpoint string, want *tarnv1.Exports) error {
+	want = proto.CloneOf(want)
+	want.ServiceOnly = true
+	_, _, err := e.applyLeased(ctx, mountpoint, want, false)
+	return err
+}
+
+func (e leasedExports) applyLeased(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if !readOnly && replicate.HasEndpoint(want) {
 		defer e.slots.take(ctx)()
 		end, held := e.lease.end(e.replicaID)
@@ -55,25 +75,19 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 		want = proto.CloneOf(want)
 		want.LeaseEnd, want.FormerClients = int64(end), e.clients.of(e.shareID)
 	}
-	paths, refused, err := e.Exporter.Apply(ctx, mountpoint, want, readOnly)
-	if err == nil && readOnly {
-		e.order.exported.Delete(e.replicaID)
-	} else if err == nil {
-		e.order.exported.Store(e.replicaID, true)
-	}
-	return paths, refused, err
+	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
 }
 
 // Suspend implements replicate.Exporter.
 func (e leasedExports) Suspend(ctx context.Context, mountpoint string) error {
 	e.order.awaitParents(ctx, e.replicaID)
-	defer e.order.exported.Delete(e.replicaID)
+	defer e.order.forget(e.replicaID)
 	return e.Exporter.Suspend(ctx, mountpoint)
 }
 
 // Remove implements replicate.Exporter.
 func (e leasedExports) Remove(ctx context.Context, mountpoint string) error {
-	e.order.exported.Delete(e.replicaID)
+	e.order.forget(e.replicaID)
 	return e.Exporter.Remove(ctx, mountpoint)
 }
 

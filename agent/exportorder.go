@@ -17,6 +17,7 @@ import (
 type exportOrder struct {
 	workers  *workers
 	exported sync.Map // the ids of the replicas whose exports are in force, and writable
+	early    sync.Map // the ids of those that were exported at their service address first
 	teams    sync.Map // a *replicate.Team for each group and pool
 }
 
@@ -25,12 +26,25 @@ const (
 	memberPatience = replicate.MemberPatience
 	// parentPatience is how long a suspension waits for those around it. It is short, because a lease may be ending.
 	parentPatience = time.Second
-	orderPoll      = 20 * time.Millisecond
+	// addressPatience is how long an export at the host's own address lets those at the service address go first.
+	addressPatience = 3 * time.Second
+	orderPoll       = 20 * time.Millisecond
 )
 
 func (o *exportOrder) isExported(replicaID string) bool {
 	_, ok := o.exported.Load(replicaID)
 	return ok
+}
+
+// isReachable reports whether a replica is exported at least at its service address.
+func (o *exportOrder) isReachable(replicaID string) bool {
+	_, early := o.early.Load(replicaID)
+	return early || o.isExported(replicaID)
+}
+
+func (o *exportOrder) forget(replicaID string) {
+	o.exported.Delete(replicaID)
+	o.early.Delete(replicaID)
 }
 
 // encloses reports whether clients enter the replica inner through outer.
@@ -42,26 +56,51 @@ func encloses(outer, inner *tarnv1.Assignment) bool {
 // awaitMembers holds the first export of a replica back until those inside it are exported, or are blocked.
 // It returns when the replica's lease is no longer held.
 func (o *exportOrder) awaitMembers(ctx context.Context, replicaID string, held func() bool) {
+	o.awaitInside(ctx, replicaID, held, o.isExported)
+}
+
+// serveAddressFirst makes the first export of a group's dataset at the service address, by calling export, and lets the
+// group do the same. Clients wait there, and each export at the host's own address costs runs of exportfs.
+func (o *exportOrder) serveAddressFirst(ctx context.Context, replicaID string, held func() bool, export func() error) {
+	as := o.workers.assignment(replicaID)
+	if as.GetGroupId() == "" || as.GetExports().GetService() == nil || o.isReachable(replicaID) {
+		return
+	}
+	done := func(id string) bool {
+		return o.isReachable(id) || o.workers.assignment(id).GetExports().GetService() == nil
+	}
+	if o.awaitInside(ctx, replicaID, held, done); export() != nil { // the full export reports a failure
+		return
+	}
+	o.early.Store(replicaID, true)
+	o.await(ctx, o.teamOf(as), addressPatience, o.around(as), func(id string) bool { return !done(id) && held() })
+}
+
+// around returns the replicas through which clients enter one.
+func (o *exportOrder) around(inner *tarnv1.Assignment) []*tarnv1.Assignment {
+	return slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(as, inner) })
+}
+
+func (o *exportOrder) awaitInside(ctx context.Context, replicaID string, held func() bool, done func(replicaID string) bool) {
 	outer := o.workers.assignment(replicaID)
-	if outer.GetGroupId() == "" || o.isExported(replicaID) {
+	if outer.GetGroupId() == "" || done(replicaID) {
 		return
 	}
 	inner := slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(outer, as) })
 	o.await(ctx, o.teamOf(outer), memberPatience, inner, func(id string) bool {
 		as := o.workers.assignment(id)
 		served := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && hasClients(as.GetExports())
-		return served && !o.isExported(id) && !o.isBlocked(as, replicaID) && held()
+		return served && !done(id) && !o.isBlocked(as, replicaID) && held()
 	})
 }
 
 // awaitParents holds the suspension of an exported replica back while one around it is exported.
 func (o *exportOrder) awaitParents(ctx context.Context, replicaID string) {
 	inner := o.workers.assignment(replicaID)
-	if !inner.GetExports().GetMember() || !o.isExported(replicaID) {
+	if !inner.GetExports().GetMember() || !o.isReachable(replicaID) {
 		return
 	}
-	outer := slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(as, inner) })
-	o.await(ctx, o.teamOf(inner), parentPatience, outer, o.isExported)
+	o.await(ctx, o.teamOf(inner), parentPatience, o.around(inner), o.isReachable)
 }
 
 // teamOf returns the team of a replica's worker.

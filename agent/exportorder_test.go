@@ -65,3 +65,27 @@ func TestSuspensionWaitsBrieflyForTheExportsAroundIt(t *testing.T) {
 		})
 	}
 }
+
+// Both addresses get a tree from the inside out, and the service address first.
+func TestServiceAddressGoesFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, held, events := orderOfTree(), func() bool { return true }, make(chan string, 6)
+		delete(o.workers.units, "anna")
+		for _, u := range o.workers.units {
+			u.assignment.Exports.Service = &tarnv1.Endpoint{}
+		}
+		for id := range o.workers.units {
+			go func() {
+				o.serveAddressFirst(t.Context(), id, held, func() error { events <- "service " + id; return nil })
+				o.awaitMembers(t.Context(), id, held)
+				events <- "own " + id
+				o.exported.Store(id, true)
+			}()
+		}
+		for _, want := range []string{"service ann/mail", "service ann", "service top", "own ann/mail", "own ann", "own top"} {
+			if got := <-events; got != want {
+				t.Errorf("exported %s, want %s", got, want)
+			}
+		}
+	})
+}

@@ -100,6 +100,9 @@ func (h *Host) Apply(ctx context.Context, mountpoint string, want *tarnv1.Export
 	if err := cmp.Or(h.leave(ctx, mountpoint, service, server), h.awaited.drop(outdated)); err != nil {
 		return nil, nil, err
 	}
+	if service != nil && want.GetServiceOnly() {
+		return h.serve(ctx, addresses, service, mountpoint, want, readOnly)
+	}
 	if server == nil {
 		all, refused, err = h.Server.Apply(ctx, mountpoint, withPath(want, ""), readOnly)
 	} else if all, refused, err = h.serve(ctx, servers, server, mountpoint, want, readOnly); err != nil {

@@ -1740,7 +1740,9 @@ type Exports struct {
 	ExpiredSnapshots []string `protobuf:"bytes,260,rep,name=expired_snapshots,json=expiredSnapshots,proto3" json:"expired_snapshots,omitempty"`
 	// The share is a member of a group. NFSv3 clients enter it from the export above it. Its service address
 	// is that of the group's share, with a longer path.
-	Member        bool `protobuf:"varint,330,opt,name=member,proto3" json:"member,omitempty"`
+	Member bool `protobuf:"varint,330,opt,name=member,proto3" json:"member,omitempty"`
+	// Set by the agent: the export at the host's own address follows later.
+	ServiceOnly   bool `protobuf:"varint,331,opt,name=service_only,json=serviceOnly,proto3" json:"service_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1848,6 +1850,13 @@ func (x *Exports) GetExpiredSnapshots() []string {
 func (x *Exports) GetMember() bool {
 	if x != nil {
 		return x.Member
+	}
+	return false
+}
+
+func (x *Exports) GetServiceOnly() bool {
+	if x != nil {
+		return x.ServiceOnly
 	}
 	return false
 }
@@ -6090,7 +6099,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\arelease\x18\x04 \x01(\bR\arelease\x12+\n" +
 	"\x11group_snapshot_id\x18\xca\x02 \x01(\tR\x0fgroupSnapshotId\x12\x1e\n" +
 	"\n" +
-	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\x8f\x03\n" +
+	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\xb3\x03\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
@@ -6102,7 +6111,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04path\x18\b \x01(\tR\x04path\x12%\n" +
 	"\x0eformer_clients\x18\t \x03(\tR\rformerClients\x12,\n" +
 	"\x11expired_snapshots\x18\x84\x02 \x03(\tR\x10expiredSnapshots\x12\x17\n" +
-	"\x06member\x18\xca\x02 \x01(\bR\x06member\"\x88\x01\n" +
+	"\x06member\x18\xca\x02 \x01(\bR\x06member\x12\"\n" +
+	"\fservice_only\x18\xcb\x02 \x01(\bR\vserviceOnly\"\x88\x01\n" +
 	"\n" +
 	"ExportRule\x12$\n" +
 	"\x0eaccess_rule_id\x18\x01 \x01(\tR\faccessRuleId\x12\x1b\n" +
