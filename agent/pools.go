@@ -46,7 +46,7 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 			return nil, err
 		}
 	}
-	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
+	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Yield: workers.awaitPromotions, Log: cfg.Logger}
 	if len(cfg.Interfaces) > 0 {
 		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
 	}

@@ -162,6 +162,9 @@ func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*t
 	if worker == nil || group.GetRole() != tarnv1.Role_ROLE_SECONDARY || arrival(group) == nil {
 		return nil
 	}
+	if worker.AwaitsTurn() || t.workers.report(id).GetDemoteAck() != nil { // clients still wait for the new owner
+		return nil
+	}
 	in, members := t.inputOf(group, all)
 	now := fmt.Sprintf("%p %d %s", worker, group.GetEpoch(), members)
 	if t.last[id].state == now {

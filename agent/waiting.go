@@ -63,3 +63,22 @@ func (c Config) servesAgain(as *tarnv1.Assignment, e export.Export) bool {
 
 // hasClients reports whether an export admits anybody. A dataset in place is not exported otherwise.
 func hasClients(e *tarnv1.Exports) bool { return len(e.GetRules()) > 0 || e.GetService() != nil }
+
+// listingPatience is how long a routine listing of a pool is put off for the promotion of a tree.
+const listingPatience = 10 * time.Second
+
+// awaitPromotions waits while clients wait for a tree that moves to or from this host.
+func (w *workers) awaitPromotions(ctx context.Context) {
+	moves := func(as *tarnv1.Assignment) bool {
+		if as.GetTree() == nil {
+			return false
+		}
+		worker := w.worker(as.GetReplicaId())
+		return as.GetOpId() != "" || worker != nil && worker.Moves()
+	}
+	for begun := time.Now(); time.Since(begun) < listingPatience && slices.ContainsFunc(w.assignments(), moves); {
+		if loop.Sleep(ctx, time.Second) != nil {
+			return
+		}
+	}
+}

@@ -83,6 +83,28 @@ func unmountFrom(m mounts.Mount, list []mounts.Mount) bool {
 	return gone
 }
 
+// mountAhead is mountBeneath, and then removes the mountpoints of the members inside, which wait for that.
+func (s *Store) mountAhead(ctx context.Context, r Record, nested bool, list []zfs.Dataset) error {
+	s.mounting.Store(r.Dataset, true)
+	defer s.turns.announce(r.Dataset)
+	defer s.mounting.Delete(r.Dataset)
+	err := s.mountBeneath(ctx, r, nested, list)
+	if err == nil && !list[0].Mounted {
+		s.removeMountpoints(list)
+	}
+	return err
+}
+
+// firstMounting returns the dataset of a record that is in mountAhead, or "".
+func (s *Store) firstMounting(records []Record) string {
+	for _, r := range records {
+		if _, ok := s.mounting.Load(r.Dataset); ok {
+			return r.Dataset
+		}
+	}
+	return ""
+}
+
 // roomForMountpoints is the free space of a parent with which its members can certainly make their mountpoints again.
 const roomForMountpoints = 16 << 20
 

@@ -1,6 +1,7 @@
 package place
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,23 +102,36 @@ func (s *Store) claimed(ctx context.Context, r Record) ([]zfs.Dataset, error) {
 	return list, err
 }
 
-func (s *Store) mount(ctx context.Context, r Record) error {
-	above := s.enclosing(r.Place, r.mountpoint())
-	if err := s.await(ctx, "mounted", func(mounts []zfs.Mounted) string { return firstUnmounted(above, mounts) }); err != nil {
-		return err
+// mountable is claimed for a dataset that is about to be mounted. A tree on the kernel's ZFS is listed only once.
+func (s *Store) mountable(ctx context.Context, r Record) ([]zfs.Dataset, error) {
+	if list := s.turns.inherit(r.Dataset); len(list) > 0 && list[0].GUID == r.GUID && list[0].Mountpoint == r.mountpoint() {
+		return list, nil
 	}
 	list, err := s.claimed(ctx, r)
-	if err == nil && !s.cfg.NoPaths && list[0].Mountpoint != r.mountpoint() {
+	switch {
+	case err != nil || s.cfg.NoPaths:
+	case list[0].Mountpoint != r.mountpoint():
 		err = fmt.Errorf("%s has inherited another mountpoint: %w", r.Dataset, zfs.ErrNotExist)
+	case zfs.KernelModule() && !list[0].Mounted && !slices.ContainsFunc(list, func(d zfs.Dataset) bool { return d.Encrypted }): // keys come late
+		s.turns.handDown(listing{slices.Clone(list), time.Now()})
 	}
+	return list, err
+}
+
+func (s *Store) mount(ctx context.Context, r Record) error {
+	above := s.enclosing(r.Place, r.mountpoint())
+	blocker := func(mounts []zfs.Mounted) string {
+		return cmp.Or(firstUnmounted(above, mounts), s.firstMounting(above))
+	}
+	if err := s.await(ctx, "mounted", blocker); err != nil {
+		return err
+	}
+	list, err := s.mountable(ctx, r)
 	if err != nil {
 		return err
 	}
-	if err := s.mountBeneath(ctx, r, r.Nested || len(above) > 0, list); err != nil {
+	if err := s.mountAhead(ctx, r, r.Nested || len(above) > 0, list); err != nil {
 		return err
-	}
-	if !list[0].Mounted {
-		s.removeMountpoints(list)
 	}
 	return s.mountAutomatic(ctx, r, list[1:])
 }

@@ -100,6 +100,7 @@ type Store struct {
 	all        atomic.Pointer[contents] // replaced, never modified
 	turns      turns
 	departures departures
+	mounting   sync.Map // the names of the datasets in mountAhead
 	// sources are the places of kind Source, by replica. They are kept apart, so that no check of the others accepts them.
 	sources atomic.Pointer[sources]
 }

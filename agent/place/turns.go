@@ -3,7 +3,9 @@ package place
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 type turns struct {
 	mu      sync.Mutex
 	waiting map[string]chan struct{} // by dataset
+	listed  map[string]listing       // by dataset
 	table   mounts.Table
 	sorted  []zfs.Mounted // of table
 }
@@ -53,4 +56,43 @@ func (t *turns) announce(dataset string) {
 		close(announced)
 		delete(t.waiting, dataset)
 	}
+}
+
+// listing is a dataset and those below it, as the mount of one above them has read them.
+type listing struct {
+	datasets []zfs.Dataset
+	at       time.Time
+}
+
+// handDown offers the members that wait for a dataset their parts of its listing.
+func (t *turns) handDown(l listing) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.listed, func(_ string, old listing) bool { return time.Since(old.at) > waitTime })
+	if t.listed == nil {
+		t.listed = map[string]listing{}
+	}
+	for _, d := range l.datasets[1:] {
+		t.listed[d.Name] = l
+	}
+}
+
+// inherit returns, once, the recent listing of a dataset that was handed down. It returns nil if there is none, or if
+// any of its datasets is mounted.
+func (t *turns) inherit(dataset string) []zfs.Dataset {
+	inside := func(name string) bool { return name == dataset || strings.HasPrefix(name, dataset+"/") }
+	mounted := slices.ContainsFunc(t.mounts(), func(m zfs.Mounted) bool { return inside(m.Dataset) })
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.listed[dataset]
+	if delete(t.listed, dataset); mounted || time.Since(l.at) > waitTime {
+		return nil
+	}
+	var list []zfs.Dataset
+	for _, d := range l.datasets {
+		if d.Mounted = false; inside(d.Name) {
+			list = append(list, d)
+		}
+	}
+	return list
 }

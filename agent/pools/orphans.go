@@ -45,6 +45,7 @@ type Orphans struct {
 	Replicas Replicas
 	Wake     <-chan struct{}                    // triggers a sweep
 	Told     func()                             // called after each sweep of Run, to trigger a report
+	Yield    func(context.Context)              // called before each sweep of Run, to let urgent work go first; optional
 	Leased   func(replica, dataset string) bool // reports whether the dataset may be written; if nil, none may
 	// Endpoints returns the replica of each mountpoint that has an address of its own. Optional.
 	Endpoints func(context.Context) (map[string]string, error)
@@ -106,6 +107,9 @@ func (o *Orphans) Run(ctx context.Context) error {
 		}
 		if o.Replicas.Revision() == 0 {
 			continue
+		}
+		if o.Yield != nil {
+			o.Yield(ctx)
 		}
 		begun := time.Now()
 		if err := o.Sweep(ctx); err != nil && ctx.Err() == nil {

@@ -71,6 +71,9 @@ func (w *Worker) awaitTurn() (waits bool) {
 // AwaitsTurn reports whether the worker is about to follow the commit of a promotion. Any goroutine may call it.
 func (w *Worker) AwaitsTurn() bool { return w.waitsForTurn.Load() }
 
+// Moves reports whether the worker's tree is stopping or starting for a promotion. Any goroutine may call it.
+func (w *Worker) Moves() bool { return w.AwaitsTurn() || w.cfg.Team.moves() }
+
 // turnPatience returns the limit of awaitTurn for the episode that follows the assignment old.
 func (s *state) turnPatience(old *tarnv1.Assignment) time.Duration {
 	switch {

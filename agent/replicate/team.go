@@ -182,6 +182,13 @@ func (t *Team) starts(w *Worker) bool {
 	return true
 }
 
+// moves reports whether members are in the pause of a promotion.
+func (t *Team) moves() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.stages) > 0 && time.Since(t.advanced) < stagePatience
+}
+
 // block records from when on a member counts as blocked. The zero time means never.
 func (t *Team) block(replicaID string, from time.Time) {
 	t.mu.Lock()
