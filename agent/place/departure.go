@@ -59,7 +59,7 @@ func (ds *departures) add(tree string, m mounts.Mount, size int) *departure {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	d := cmp.Or(ds.byTree[tree], &departure{timer: time.NewTimer(leavePatience), done: make(chan struct{})})
-	if d.closed || max(size, ds.waiting+1) > maxLeaving || slices.Contains(d.mounts, m) {
+	if d.closed || ds.waiting >= maxLeaving || slices.Contains(d.mounts, m) {
 		return nil
 	}
 	if ds.byTree == nil {

@@ -21,11 +21,12 @@ import (
 func (s *Store) leave(ctx context.Context, r Record) {
 	table, _ := mounts.Current()
 	m, _ := table.At(r.mountpoint())
-	if s.cfg.NoPaths || m.Type != "zfs" || m.Source != r.Dataset {
+	fellows := s.fellows(r.Place)
+	if s.cfg.NoPaths || m.Type != "zfs" || m.Source != r.Dataset || len(fellows) >= maxLeaving {
 		return
 	}
 	mounted := s.turns.mounts()
-	fellows := slices.DeleteFunc(s.fellows(r.Place), func(other Record) bool {
+	fellows = slices.DeleteFunc(fellows, func(other Record) bool {
 		return !slices.ContainsFunc(mounted, func(m zfs.Mounted) bool { return m.Dataset == other.Dataset })
 	})
 	pool, _, _ := strings.Cut(r.Dataset, "/")
@@ -52,23 +53,27 @@ func (s *Store) unmountTogether(list []mounts.Mount) {
 	}
 	for _, m := range list {
 		outermost := !slices.ContainsFunc(list, func(outer mounts.Mount) bool { return outer.ID == m.Parent })
-		if outermost && unmountFrom(m, list) && nested[m.Source] {
+		if outermost && unmountFrom(m, list, table) && nested[m.Source] {
 			removeMountpoint(m.Dir)
 		}
 	}
 }
 
 // unmountFrom unmounts the listed mounts inside m, and then m. It reports whether m has gone.
-func unmountFrom(m mounts.Mount, list []mounts.Mount) bool {
+func unmountFrom(m mounts.Mount, list []mounts.Mount, table mounts.Table) bool {
 	inside := slices.DeleteFunc(slices.Clone(list), func(inner mounts.Mount) bool { return inner.Parent != m.ID })
 	set := func(attr unix.MountAttr) error {
 		return unix.MountSetattr(unix.AT_FDCWD, m.Dir, unix.AT_SYMLINK_NOFOLLOW, &attr)
 	}
-	// This fails while a file is open for writing, and before Linux 5.12.
-	shut := len(inside) > 0 && strings.HasPrefix(m.Options, "rw") && set(unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}) == nil
+	others := slices.ContainsFunc(table, func(inner mounts.Mount) bool { // they stay, or removeMountpoints would miss them
+		return inner.Parent == m.ID && (!slices.Contains(inside, inner) || !strings.HasPrefix(inner.Source, m.Source+"/"))
+	})
+	// This fails while a file is open for writing, and before Linux 5.12. If the helper dies now, ZFS reports the
+	// dataset as read-only, and its worker corrects that.
+	shut := len(inside) > 0 && !others && strings.HasPrefix(m.Options, "rw") && set(unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}) == nil
 	var kept []string
 	for _, inner := range inside {
-		if gone := unmountFrom(inner, list); gone && shut {
+		if gone := unmountFrom(inner, list, table); gone && shut {
 			kept = append(kept, inner.Dir)
 		} else if gone {
 			removeMountpoint(inner.Dir)

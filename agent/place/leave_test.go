@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"tarn/internal/mounts"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
@@ -83,4 +85,11 @@ func TestKernelTreeLeaves(t *testing.T) {
 			t.Errorf("%s is mounted at %v: %v", root+name, at, missing)
 		}
 	}
+
+	// The helper has died while a parent was read-only.
+	must(t, unix.MountSetattr(unix.AT_FDCWD, dir+"/a", 0, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}))
+	if d, err := e.Dataset(ctx, root+"/a"); !d.ReadOnly {
+		t.Errorf("the worker would not notice a read-only mount: %v", err)
+	}
+	must(t, e.Set(ctx, root+"/a", map[string]string{zfs.PropReadOnly: "off"}), os.WriteFile(dir+"/a/later", nil, 0o600))
 }
