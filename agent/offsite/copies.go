@@ -128,6 +128,10 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 	}
 	if aside := inventory.CopyOf(c.Dataset); aside.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_LEFT_GROUP {
 		m.AsideAt, m.FormerDataset = aside.GetCreatedAt(), aside.GetFormerDataset()
+		// The last snapshot was taken here, when the copy was put aside. Its data are as old as those before it.
+		if n := len(c.States); n > 1 && strings.HasPrefix(c.States[n-1].Name, naming.DivergentPrefix) {
+			m.NewestAt = timestamppb.New(c.States[n-2].Creation)
+		}
 	}
 	if q.GetAt() != nil {
 		m.AtTime = goalOf(c.StateFor(asof.Query{At: q.GetAt().AsTime(), Consistent: q.GetConsistent()}))

@@ -113,8 +113,12 @@ func (r *planner) isFormer(c *tarnv1.StoredCopy) bool {
 // named returns the best copy with a share's name or id, or a dataset's name.
 func (r *planner) named(name string) (*tarnv1.StoredCopy, error) {
 	var best []*tarnv1.StoredCopy // one for each share
+	has := func(c *tarnv1.StoredCopy) bool {
+		return slices.Contains([]string{c.GetName(), c.GetShareId(), c.GetDataset(), c.GetRecorded().GetName()}, name)
+	}
+	taken := slices.ContainsFunc(r.copies, func(c *tarnv1.StoredCopy) bool { return has(c) || r.nameInTree(c, name) != "" })
 	for _, c := range r.copies {
-		fits := slices.Contains([]string{c.GetName(), c.GetShareId(), c.GetDataset(), c.GetRecorded().GetName()}, name)
+		fits := has(c) || !taken && c.GetFormerDataset() == name
 		if inTree := r.nameInTree(c, name); inTree != "" {
 			r.asked[c], fits = inTree, true
 		}

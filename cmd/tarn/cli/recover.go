@@ -239,7 +239,7 @@ func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.R
 	for _, s := range plan.GetShares() {
 		verb := map[tarnv1.RecoveryKind]string{
 			tarnv1.RecoveryKind_RECOVERY_KIND_LOST: "comes back", tarnv1.RecoveryKind_RECOVERY_KIND_FOUND: "is not in the cluster, and comes back without access rules",
-			tarnv1.RecoveryKind_RECOVERY_KIND_NEW: "is a new share, without the former path, address and access rules", tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN: "is back, or on its way",
+			tarnv1.RecoveryKind_RECOVERY_KIND_NEW: "is a new share, without the former path, address and access rules, and without a copy", tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN: "is back, or on its way",
 		}[s.GetKind()]
 		if len(s.GetRecorded()) > 0 && s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_NEW {
 			verb = "comes back from the backup " + strconv.Quote(cmp.Or(firstRow(s).GetName(), s.GetName())) + ", and is no share afterwards"
@@ -275,7 +275,7 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", command.SomeOf(newer))
 	}
 	if s.GetGroup() && !backup {
-		fmt.Fprintf(w, "  root hands the tree to tarn. On another host than this, run there: tarn allow-dataset -r %s %s\n", shellWord(s.GetDataset()), shellWord(treePath(s)))
+		fmt.Fprintf(w, "  unless you are root on that host, first run there: tarn allow-dataset -r %s %s\n", shellWord(s.GetDataset()), shellWord(treePath(s)))
 	}
 	if len(s.GetGivenUp()) > 0 {
 		fmt.Fprintf(w, "  its replicas on %s count as lost, and are never served again\n", strings.Join(s.GetGivenUp(), ", "))
