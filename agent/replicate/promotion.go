@@ -91,7 +91,7 @@ func (s *state) turnPatience(old *tarnv1.Assignment) time.Duration {
 func (w *Worker) beforeAction(ctx context.Context, k kind) {
 	switch {
 	case !demotes(w.s.a):
-	case k == doUnexport:
+	case k == doUnexport, k == doUnmount: // a member may have no export
 		w.cfg.Team.meet(ctx, w, looked)
 	case k == doMark:
 		w.cfg.Team.reach(w, measured)
