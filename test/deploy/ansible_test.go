@@ -49,9 +49,11 @@ func buildDeb(t *testing.T, sources string) string {
 }
 
 // acceptsAnsible starts sshd. The machines share a kernel, so the id of the boot and the command shutdown are replaced.
+// So is the developer's .bashrc, which would run before each task.
 func (v *server) acceptsAnsible() {
 	v.sh(`cat /proc/sys/kernel/random/uuid >/run/boot_id; mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 		rm -f /sbin/shutdown /run/nologin; printf '#!/bin/sh\ntouch /run/reboot\n' >/sbin/shutdown; chmod +x /sbin/shutdown
+		[ ! -e /root/.bashrc ] || mount --bind /dev/null /root/.bashrc
 		mkdir -p /run/sshd; systemd-run /usr/sbin/sshd -D -o UsePAM=no -o AuthorizedKeysFile=/etc/ssh/allowed`)
 	v.site.client.eventually("sshd answers", "ssh", v.name, "true")
 }
