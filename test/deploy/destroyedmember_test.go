@@ -2,7 +2,7 @@ package deploy
 
 // destroyedMember gets a member back into its tree. One of its two copies is outdated.
 func destroyedMember(_ *site, s1, s2 *server) {
-	s1.sh(`truncate -s 1G /var/usb; zpool create usb /var/usb; tarn setup --pool usb; zfs create -p tank/t/ann; echo old >/tank/t/ann/f
+	s1.sh(`truncate -s 4G /var/usb; zpool create usb /var/usb; tarn setup --pool usb; zfs create -p tank/t/ann; echo old >/tank/t/ann/f
 		tarn replicate -r tank/t --to s2; tarn replicate -r tank/t --to s1#usb; tarn promote t --to s2
 		tarn replica set t/s1#usb --hours $(date -d '2 hours' +%H:00)-$(date -d '3 hours' +%H:00)`)
 	s2.sh("echo new >/tank/t/ann/f; sync; tarn replica resync t/s1#tank --wait; zfs set tarn:exclude=on tank/t/ann")
