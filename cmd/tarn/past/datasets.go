@@ -142,7 +142,7 @@ func (t *Tree) readStates(ctx context.Context, host *zfs.Host, f *fileSystem, se
 	seen, newest := map[zfs.GUID]bool{}, time.Time{}
 	for _, d := range set {
 		versions, err := host.Versions(ctx, d.Name)
-		snapshots := zfs.History(versions).Snapshots()
+		snapshots := statesAmong(set, d, versions)
 		if err == nil && len(snapshots) > 0 {
 			err = obstacle(d)
 		}

@@ -31,6 +31,17 @@ func leftAt(d zfs.Dataset) (at time.Time) {
 	return at
 }
 
+// statesAmong returns the snapshots of d, one of the copies of a dataset. If a former member has several, it leaves out
+// the snapshot that was taken when d was put aside, whose time would let an outdated copy pass for the newest.
+func statesAmong(copies []zfs.Dataset, d zfs.Dataset, versions zfs.History) zfs.History {
+	all := versions.Snapshots()
+	rival := func(other zfs.Dataset) bool { return other.Name != d.Name && !leftAt(other).IsZero() }
+	if len(all) > 1 && !leftAt(d).IsZero() && strings.HasPrefix(all.Newest().Name, naming.DivergentPrefix) && slices.ContainsFunc(copies, rival) {
+		return all[:len(all)-1]
+	}
+	return all
+}
+
 // concerns reports whether a file system at dir has the path, or lies below it.
 func (t *Tree) concerns(dir string) bool { return within(dir, t.Path) || within(t.Path, dir) }
 

@@ -109,7 +109,7 @@ func volumeState(ctx context.Context, host *zfs.Host, copies []zfs.Dataset, q as
 			return d, state, err
 		}
 		since, _ := time.Parse(time.RFC3339, d.Local(naming.MarkSince)) // zero unless it was put aside
-		snapshots, replaced := zfs.History(versions).Snapshots(), !isDivergent(copies[0]) && isDivergent(d) && !q.At.Before(since)
+		snapshots, replaced := statesAmong(copies, d, versions), !isDivergent(copies[0]) && isDivergent(d) && !q.At.Before(since)
 		if i := q.Pick(naming.States(snapshots, name)); i >= 0 && !replaced && snapshots[i].Creation.After(state.Creation) {
 			holder, state = d, snapshots[i]
 		}
