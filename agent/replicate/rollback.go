@@ -47,10 +47,19 @@ func (s *state) followedOwner(lost zfs.History) bool {
 			break
 		}
 	}
-	return slices.ContainsFunc(s.f.versions, func(v zfs.Version) bool {
+	return !s.ofSkippedEpoch(lost.Newest()) && slices.ContainsFunc(s.f.versions, func(v zfs.Version) bool {
 		epoch, _ := naming.Position(v.Name, s.a.GetShareId())
 		return epoch >= first
 	})
+}
+
+// ofSkippedEpoch reports whether the lineage leaves a snapshot's epoch out, as it does after each of two servers has
+// taken over from the other.
+func (s *state) ofSkippedEpoch(v zfs.Version) bool {
+	epoch, _ := naming.Position(v.Name, s.a.GetShareId())
+	lineage := s.a.GetLineage()
+	i := slices.IndexFunc(lineage, func(e *tarnv1.LineageEntry) bool { return e.GetEpoch() >= epoch })
+	return i > 0 && lineage[i].GetEpoch() > epoch
 }
 
 // forked handles the source's answer that it lacks this secondary's newest snapshot. The cause is
