@@ -11,6 +11,8 @@ func destroyedMember(_ *site, s1, s2 *server) {
 	s2.sh("tarn recover tank/t/ann --from s1 --dry-run")
 	s1.sh("tarn file restore /tank/t/ann/f --to /var/tmp; grep new /var/tmp/f")
 	s2.sh("tarn recover t/ann --from s1 --into tank/ann; grep new /tank/ann/f")
-	s2.sh("tarn share unmanage ann --wait; zfs rename tank/ann tank/t/ann; grep new /tank/t/ann/f")
+	s2.sh("tarn share unmanage ann --wait")
+	s2.until("zfs unmount tank/ann; zfs rename tank/ann tank/t/ann") // zfs-fuse is busy for a moment after an unmount
+	s2.until("zfs mount tank/t/ann; grep new /tank/t/ann/f")
 	s2.until("tarn group show t | grep 't/ann .* yes .*in_sync'")
 }
