@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"tarn/internal/testenv"
 )
 
 func TestReplaceOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
-	testenv.Require(t, "the right to mount", unix.Mount("small", dir, "tmpfs", 0, "size=5M,nr_inodes=200"))
+	if err := unix.Mount("small", dir, "tmpfs", 0, "size=5M,nr_inodes=200"); err != nil {
+		t.Skip("a small file system needs root: ", err)
+	}
 	t.Cleanup(func() { _, spares.dir, spares.used = unix.Unmount(dir, 0), "", time.Time{} })
 	Reserve(dir)
 	file, want := filepath.Join(dir, "state"), []byte(nil)
