@@ -163,3 +163,12 @@ func States(snapshots zfs.History, asked string) (all []asof.State) {
 	}
 	return all
 }
+
+// Unsealed returns the snapshots of a divergent copy without the last one, if that was taken to put the copy aside.
+// The time of that snapshot does not tell the age of its data.
+func Unsealed(snapshots zfs.History) zfs.History {
+	if len(snapshots) > 1 && strings.HasPrefix(snapshots.Newest().Name, DivergentPrefix) {
+		return snapshots[:len(snapshots)-1]
+	}
+	return snapshots
+}

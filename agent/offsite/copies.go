@@ -126,15 +126,15 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
 		Stays: c.journal().Message(), DivergentReason: inventory.CopyOf(c.Dataset).GetReason(), DivergentAt: inventory.CopyOf(c.Dataset).GetCreatedAt(),
 	}
-	if aside := inventory.CopyOf(c.Dataset); aside.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_LEFT_GROUP {
-		m.AsideAt, m.FormerDataset = aside.GetCreatedAt(), aside.GetFormerDataset()
-		// The last snapshot was taken here, when the copy was put aside. Its data are as old as those before it.
-		if n := len(c.States); n > 1 && strings.HasPrefix(c.States[n-1].Name, naming.DivergentPrefix) {
-			m.NewestAt = timestamppb.New(c.States[n-2].Creation)
-		}
-	}
 	if q.GetAt() != nil {
 		m.AtTime = goalOf(c.StateFor(asof.Query{At: q.GetAt().AsTime(), Consistent: q.GetConsistent()}))
+	}
+	if aside := inventory.CopyOf(c.Dataset); aside.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_LEFT_GROUP {
+		m.AsideAt, m.FormerDataset = aside.GetCreatedAt(), aside.GetFormerDataset()
+		m.NewestAt = timestamppb.New(naming.Unsealed(c.States).Newest().Creation)
+		if m.GetAtTime() != nil && m.GetAtTime().GetGuid() == uint64(c.States.Newest().GUID) {
+			m.AtTime.TakenAt = m.GetNewestAt()
+		}
 	}
 	if !c.Left.IsZero() {
 		m.LeftAt, m.Former = timestamppb.New(c.Left), time.Since(c.Left) > hold

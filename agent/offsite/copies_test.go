@@ -4,7 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -19,8 +22,12 @@ func TestAgeOfACopyThatWasPutAside(t *testing.T) {
 		for mark, value := range map[string]string{naming.MarkRole: "divergent", naming.MarkReplica: "r", naming.MarkReason: reason} {
 			d.User[mark] = zfs.Property{Value: value, Source: zfs.SourceLocal}
 		}
-		if got := (Copy{Dataset: d, States: states, entry: &Entry{}}).Message(nil, 0).GetNewestAt().GetSeconds(); got != want {
+		m := Copy{Dataset: d, States: states, entry: &Entry{}}.Message(&tarnv1.CopiesQuestion{At: timestamppb.New(time.Unix(300, 0))}, 0)
+		if got := m.GetNewestAt().GetSeconds(); got != want {
 			t.Errorf("%s: its newest state is of %d, want %d", reason, got, want)
+		}
+		if got := m.GetAtTime().GetTakenAt().GetSeconds(); got != want {
+			t.Errorf("%s: its state for a later time is of %d, want %d", reason, got, want)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestDepartureWaitsFromTheLastArrival(t *testing.T) {
 // A tree that leaves at once stays unchanged. Beside a member in use, no mountpoint stays uncovered.
 func TestKernelTreeLeaves(t *testing.T) {
 	if !realzfs.Kernel() {
-		t.Skip("needs the kernel's ZFS")
+		t.Skip("needs the kernel's ZFS: make suite-kernel-unmounts runs it")
 	}
 	pool, ctx := realzfs.NewPool(t, 256), t.Context()
 	e, err := zfs.New(zfs.Config{Pools: []string{pool.Name}})

@@ -141,8 +141,7 @@ func (t *Tree) readDatasets(ctx context.Context, host *zfs.Host, sets map[*fileS
 func (t *Tree) readStates(ctx context.Context, host *zfs.Host, f *fileSystem, set replicas) error {
 	seen, newest := map[zfs.GUID]bool{}, time.Time{}
 	for _, d := range set {
-		versions, err := host.Versions(ctx, d.Name)
-		snapshots := statesAmong(set, d, versions)
+		snapshots, err := statesAmong(ctx, host.Versions, set, d)
 		if err == nil && len(snapshots) > 0 {
 			err = obstacle(d)
 		}

@@ -2,6 +2,7 @@ package past
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"path"
 	"path/filepath"
@@ -31,15 +32,25 @@ func leftAt(d zfs.Dataset) (at time.Time) {
 	return at
 }
 
-// statesAmong returns the snapshots of d, one of the copies of a dataset. If a former member has several, it leaves out
-// the snapshot that was taken when d was put aside, whose time would let an outdated copy pass for the newest.
-func statesAmong(copies []zfs.Dataset, d zfs.Dataset, versions zfs.History) zfs.History {
-	all := versions.Snapshots()
-	rival := func(other zfs.Dataset) bool { return other.Name != d.Name && !leftAt(other).IsZero() }
-	if len(all) > 1 && !leftAt(d).IsZero() && strings.HasPrefix(all.Newest().Name, naming.DivergentPrefix) && slices.ContainsFunc(copies, rival) {
-		return all[:len(all)-1]
+// statesAmong returns the snapshots of d, one of the copies of a dataset. The outdated copy of a former member comes
+// without the snapshot that was taken to put it aside, whose time would let it pass for the newest.
+func statesAmong(ctx context.Context, list func(context.Context, string) ([]zfs.Version, error), copies []zfs.Dataset, d zfs.Dataset) (zfs.History, error) {
+	versions, err := list(ctx, d.Name)
+	all := zfs.History(versions).Snapshots()
+	if err != nil || leftAt(d).IsZero() {
+		return all, err
 	}
-	return all
+	own := naming.Unsealed(all)
+	for _, other := range copies {
+		if other.Name == d.Name || leftAt(other).IsZero() {
+			continue
+		}
+		theirs, err := list(ctx, other.Name) // the caller reports a failure when it reads that copy
+		if err != nil || naming.Unsealed(zfs.History(theirs).Snapshots()).Newest().Creation.After(own.Newest().Creation) {
+			return own, nil
+		}
+	}
+	return all, nil
 }
 
 // concerns reports whether a file system at dir has the path, or lies below it.

@@ -104,12 +104,12 @@ func findVolume(ctx context.Context, name string) (*zfs.Host, []zfs.Dataset, err
 // volumeState returns the state that a query selects among the results of findVolume, and its dataset.
 func volumeState(ctx context.Context, host *zfs.Host, copies []zfs.Dataset, q asof.Query, name string) (holder zfs.Dataset, state zfs.Version, err error) {
 	for _, d := range copies {
-		versions, err := host.Versions(ctx, d.Name)
+		snapshots, err := statesAmong(ctx, host.Versions, copies, d)
 		if err != nil {
 			return d, state, err
 		}
 		since, _ := time.Parse(time.RFC3339, d.Local(naming.MarkSince)) // zero unless it was put aside
-		snapshots, replaced := statesAmong(copies, d, versions), !isDivergent(copies[0]) && isDivergent(d) && !q.At.Before(since)
+		replaced := !isDivergent(copies[0]) && isDivergent(d) && !q.At.Before(since)
 		if i := q.Pick(naming.States(snapshots, name)); i >= 0 && !replaced && snapshots[i].Creation.After(state.Creation) {
 			holder, state = d, snapshots[i]
 		}
