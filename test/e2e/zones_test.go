@@ -267,6 +267,9 @@ func TestLostZoneWithATree(t *testing.T) {
 		}
 	}
 	c.isAsBefore(placed)
+	for _, member := range members { // a snapshot waits only for the copies that are in sync
+		c.replicaAt(c.shareID("users"+member), "az1", isInSync)
+	}
 	c.loseNewDataset(top, copied)
 }
 
