@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -99,6 +100,13 @@ func TestMetricsAgainstRules(t *testing.T) {
 	share := c.replicatedShare("web")
 	c.must("replica", "promote", "web/agent2@dir#tank", "--wait")
 	c.eventually(time.Minute, "three replicas are well", func(ctx context.Context) error { return c.allWell(ctx, 3) })
+	c.eventually(time.Minute, "the owner and a copy have reported the same snapshot", func(ctx context.Context) error {
+		leader, err := c.leader(ctx)
+		if err == nil && !strings.Contains(c.scrape(leader), "tarn_replica_lag_bytes{") {
+			err = errors.New("the lag in bytes is unknown")
+		}
+		return err
+	})
 	names := map[string]bool{}
 	for _, n := range c.Nodes() {
 		page := c.scrape(n.Name)
