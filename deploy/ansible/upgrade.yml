@@ -9,7 +9,9 @@
     - ansible.builtin.import_role: {name: tarn, tasks_from: prepare}
 
 - name: Upgrade
-  hosts: &in_order "{{ groups.tarn_follower | default([]) + groups.tarn_nodes + groups.tarn_hosts }}"
+  hosts: &in_order >-
+    {{ groups.tarn_nodes | select('in', groups.tarn_follower | default([])) | list
+       + groups.tarn_nodes + groups.tarn_hosts }}
   become: true
   gather_facts: false
   serial: 1
