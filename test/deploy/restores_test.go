@@ -26,6 +26,7 @@ func TestRestores(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, readGuide(t), deb)
 			l := &nestedLife{site: s, rand: chance, s1: s.add("s1", 1, true), s2: s.add("s2", 2, true), box: s.add("box", 9, true)}
+			wakeZFSFuse(l.s1, l.s2, l.box)
 			l.begin(flag)
 			steps := []func(){l.write, l.write, l.write, l.create, l.create, l.rename, l.rename, l.destroy, l.mark, l.mark, l.hinder, l.hinder}
 			for _, i := range chance.Perm(len(steps)) {
@@ -38,6 +39,19 @@ func TestRestores(t *testing.T) {
 			l.ask(2, way{l.s2, "box"}, way{s3, "usb"})
 			l.ask(8, way{s3, "/usb/t"})
 		})
+	}
+}
+
+// wakeZFSFuse ends a deadlock of zfs-fuse whenever it occurs. The daemon can block in reading from a mount that has no
+// request, while it holds the lock for all mounts. Any request to that mount frees it.
+func wakeZFSFuse(servers ...*server) {
+	for _, v := range servers {
+		v.write("/root/wake", `pid=$(systemctl show --value -p MainPID pools)
+			blocked() { sleep 2; grep -qs fuse_dev_do_read /proc/$pid/task/*/wchan; }
+			while :; do
+				blocked && blocked && findmnt -lnt fuse.zfs -o TARGET | xargs -n1 -P0 stat -f -c 'woke %n'
+			done`)
+		v.run("systemd-run", "--unit=wake", "sh", "/root/wake")
 	}
 }
 
@@ -210,6 +224,7 @@ func (l *nestedLife) loseHome() *server {
 	disk := l.s1.sh("tar -C /var -cS disk")
 	l.s1.off()
 	s3 := l.add("s3", 3, true)
+	wakeZFSFuse(s3)
 	s3.feed("tar -C /var -x", disk)
 	s3.sh("zpool import -d /var/disk usb; zfs set quota=none usb; tarn setup --pool tank --pool usb")
 	l.s2.until("tarn takeover --s1-is-off --yes; tarn host list | grep 's1 .*down'") // the recovered shares of s1 have no copy
