@@ -39,6 +39,7 @@ var stored = map[string]struct {
 	"1ce155b7.tar.gz": {raftfsm.Version9, "3609053184990976443", 7},
 	"8227943f.tar.gz": {raftfsm.Version10, "12537886356316154415", 7},
 	"a4920feb.tar.gz": {raftfsm.Version11, "16095424091708967543", 7},
+	"f1698c79.tar.gz": {raftfsm.Version12, "9204141413242548801", 7},
 }
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a
@@ -47,6 +48,7 @@ var stored = map[string]struct {
 // From version 9 on it has a local copy, and an off-site host with its records and an encrypted backup.
 // From version 10 on it has a backup of a dataset, with a marked state.
 // From version 11 on the off-site host is evacuated.
+// From version 12 on the agents have saved their assignments.
 // released/COMMIT.tar.gz has the state directory of `tarn dev`, without its certificates,
 // and a backup of the same state.
 func TestReleased(t *testing.T) {

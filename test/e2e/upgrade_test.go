@@ -23,7 +23,7 @@ import (
 )
 
 // lastVersion is the command version of the last release.
-const lastVersion = raftfsm.Version11
+const lastVersion = raftfsm.Version12
 
 // TestRollingUpgrade replaces the last release by this build, one node at a time. After each node the
 // copies still follow. Promotions work between an old and a new agent, and with both command lines.
@@ -113,7 +113,8 @@ func TestRecordRelease(t *testing.T) {
 	c.check(c.TerminateAll(t.Context()))
 	c.keepBackupSecret()
 	archive := filepath.Join("released", suite.record+".tar.gz")
-	pack := exec.Command("tar", "-czf", archive, "--hard-dereference", "-C", madeIn, "nodes", "config", "dev.json", "backup", backupSecret)
+	const withoutReserves = "--exclude=nodes/*/reserve" // megabytes of random bytes, which the daemons write again
+	pack := exec.Command("tar", "-czf", archive, "--hard-dereference", withoutReserves, "-C", madeIn, "nodes", "config", "dev.json", "backup", backupSecret)
 	if out, err := pack.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
