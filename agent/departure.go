@@ -236,7 +236,8 @@ func Leave(ctx context.Context, cfg Config, served []string, dryRun bool) (*tarn
 		return nil, err
 	}
 	learned, _ := os.ReadFile(filepath.Join(cfg.DataDir, nodesFile)) // the configured addresses may do
-	api, err := client.New(client.Config{Addresses: slices.Compact(slices.Sorted(slices.Values(slices.Concat(cfg.Join, strings.Fields(string(learned)))))), TLS: material.ClientConfig(identity.RoleControl)})
+	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(cfg.Join, strings.Fields(string(learned))))))
+	api, err := client.New(client.Config{Addresses: nodes, TLS: material.ClientConfig(identity.RoleControl), Dial: cfg.Dial})
 	if err != nil {
 		return nil, err
 	}

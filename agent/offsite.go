@@ -133,7 +133,9 @@ func (o *offsiteHost) run(ctx context.Context) error {
 	if o == nil {
 		return nil
 	}
-	api, err := client.New(client.Config{Addresses: o.peers.control.client.Nodes(), Learns: true, TLS: o.peers.controlTLS(), Attempt: backupPiece, Logger: o.cfg.Logger})
+	api, err := client.New(client.Config{
+		Addresses: o.peers.control.client.Nodes(), Learns: true, TLS: o.peers.controlTLS(), Dial: o.cfg.Dial, Attempt: backupPiece, Logger: o.cfg.Logger,
+	})
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"math"
 	"time"
 
-	"tarn/agent/lease"
 	"tarn/agent/pools"
 	"tarn/metrics"
 )
@@ -28,7 +27,7 @@ func (a *Agent) local() metrics.Local {
 		l.Links = append(l.Links, metrics.LinkSample{Host: a.cfg.Name, Peer: peer, RTT: rtt.Seconds()})
 	}
 	if end, ok := a.lease.Deadline(); ok {
-		l.LeaseRemaining = (end - lease.BootTime()).Seconds()
+		l.LeaseRemaining = (end - a.cfg.Clock()).Seconds()
 	}
 	if at := a.control.answered.Load(); at != 0 {
 		l.ControlContact = time.Since(time.Unix(0, at)).Seconds()

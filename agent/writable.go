@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"tarn/agent/gluster"
-	"tarn/agent/lease"
 	"tarn/agent/mirror"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
@@ -76,7 +75,7 @@ func openEngine(cfg Config, dataDir string, dial mirror.Dialer, log *slog.Logger
 	listen, _ := netip.ParseAddr(cfg.Writable.Listen) // Validate has checked both
 	return gluster.New(gluster.Config{
 		DataDir: dataDir, ExportHost: cfg.ExportHost, Listen: listen, FirstPort: first, LastPort: last, AnyPort: cfg.Export.AnyPort,
-		Interfaces: cfg.Interfaces, Clock: lease.BootTime, Dial: dial, Logger: log,
+		Interfaces: cfg.Interfaces, Clock: cfg.Clock, Dial: dial, Logger: log,
 	})
 }
 

@@ -22,6 +22,7 @@ import (
 type peers struct {
 	transport *http.Transport
 	dialer    *identity.Dialer
+	version   uint32 // the command version of this node
 }
 
 // newPeers returns a client that does not connect to any identity for which refuse returns an error.
@@ -29,7 +30,7 @@ type peers struct {
 func newPeers(material *identity.Material, refuse func(id string) error) *peers {
 	conf := material.ClientConfig(identity.RoleControl)
 	conf.NextProtos = []string{"h2"}
-	p := &peers{dialer: identity.NewDialer(conf, refuse)}
+	p := &peers{dialer: identity.NewDialer(conf, refuse), version: raftfsm.CommandVersion}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
 	p.transport = &http.Transport{
@@ -58,7 +59,7 @@ func (p *peers) Join(ctx context.Context, addr string, req consensus.JoinRequest
 	res, err := p.at(addr).Hello(ctx, &tarnv1.HelloRequest{
 		Id: req.Server.ID, Address: req.Server.Addr,
 		Known: consensus.Messages(req.Known), Founders: consensus.Messages(req.Founders),
-		StillMember: req.StillMember, CommandVersion: raftfsm.CommandVersion,
+		StillMember: req.StillMember, CommandVersion: p.version,
 	})
 	if err != nil {
 		return consensus.JoinAnswer{}, err
@@ -92,7 +93,7 @@ func (p *peers) commandVersion(ctx context.Context, addr string, self consensus.
 // hello queries a member's command version and policy hash, without asking to join.
 func (p *peers) hello(ctx context.Context, addr string, self consensus.Server) (*tarnv1.HelloResponse, error) {
 	return p.at(addr).Hello(ctx, &tarnv1.HelloRequest{
-		Id: self.ID, Address: self.Addr, StillMember: true, CommandVersion: raftfsm.CommandVersion,
+		Id: self.ID, Address: self.Addr, StillMember: true, CommandVersion: p.version,
 	})
 }
 

@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ type quorum struct {
 
 func (n *Node) openQuorum() error {
 	p, err := pair.Open(pair.Config{
-		Dir: RaftDir(n.cfg.DataDir), ID: n.id, Boot: machine.Boot(), Cluster: n.consensus, Ask: n.peers.node, Logger: n.log,
+		Dir: RaftDir(n.cfg.DataDir), ID: n.id, Boot: cmp.Or(n.cfg.Machine, machine.Boot()), Cluster: n.consensus, Ask: n.peers.node, Logger: n.log,
 	}, func() error {
 		return consensus.Recover(n.offlineConsensus(), []consensus.Server{{ID: n.id, Addr: n.cfg.Advertise}})
 	})

@@ -28,6 +28,12 @@ func below(dirs ...string) func(string) bool {
 	}
 }
 
+// notSimulated are the files and folders that dial by themselves, in parts that test/sim leaves out or replaces.
+var notSimulated = []string{
+	"agent/export", "agent/gluster", "agent/lease/handover.go", "agent/mirror", "agent/privsep",
+	"controlplane/client/transport.go", "controlplane/gossip", "controlplane/notify",
+}
+
 var rules = []rule{
 	{"the log's machine and the scheduler are pure functions",
 		[]string{"time.Now", "time.Since", "time.Until", "time.After", "time.NewTimer", "time.NewTicker",
@@ -49,6 +55,11 @@ var rules = []rule{
 	{"a sleep is a race with a number in it: wait for a condition",
 		[]string{"time.Sleep"},
 		func(string) bool { return true }},
+	{"nodes and agents dial through internal/dial, so that test/sim can give them its network",
+		[]string{"net.Dialer", "net.Dial", "net.DialTimeout", "crypto/tls.Dialer", "crypto/tls.Dial"},
+		func(path string) bool {
+			return below("agent", "controlplane")(path) && !within(path, notSimulated)
+		}},
 	{"package state and init make order matter",
 		[]string{"func init"},
 		product},

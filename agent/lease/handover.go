@@ -22,14 +22,44 @@ const (
 	handoverPatience = time.Second
 )
 
-// inherit returns the deadlines of the dead-man that listens in dir. Normally there is no such
-// process, and the result is empty.
-func inherit(ctx context.Context, dir string, patience time.Duration, logger *slog.Logger) []Armed {
-	var armed []Armed
-	err := withSocket(dir, func(path string) (err error) {
-		armed, err = requestHandover(ctx, path, patience)
+// HandoverSocket is where a dead-man meets its successor.
+type HandoverSocket interface {
+	Dial(context.Context) (net.Conn, error)
+	// Listen takes the socket from an earlier listener, whose Close then leaves it alone.
+	Listen(context.Context) (net.Listener, error)
+}
+
+// socketIn is the Unix socket in a directory.
+type socketIn string
+
+// Dial implements HandoverSocket.
+func (dir socketIn) Dial(ctx context.Context) (conn net.Conn, err error) {
+	err = withSocket(string(dir), func(path string) (err error) {
+		conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
 		return err
 	})
+	return conn, err
+}
+
+// Listen implements HandoverSocket.
+func (dir socketIn) Listen(ctx context.Context) (listener net.Listener, err error) {
+	err = withSocket(string(dir), func(path string) (err error) {
+		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("remove old dead-man socket: %w", err)
+		}
+		listener, err = new(net.ListenConfig).Listen(ctx, "unix", path)
+		return err
+	})
+	if err == nil {
+		listener.(*net.UnixListener).SetUnlinkOnClose(false)
+	}
+	return listener, err
+}
+
+// inherit returns the deadlines of the dead-man that listens on socket. Normally there is no such
+// process, and the result is empty.
+func inherit(ctx context.Context, socket HandoverSocket, patience time.Duration, logger *slog.Logger) []Armed {
+	armed, err := requestHandover(ctx, socket, patience)
 	switch {
 	case err == nil:
 		logger.Info("dead-man took over from an earlier one", "armed", len(armed))
@@ -39,10 +69,10 @@ func inherit(ctx context.Context, dir string, patience time.Duration, logger *sl
 	return armed
 }
 
-func requestHandover(ctx context.Context, path string, patience time.Duration) ([]Armed, error) {
+func requestHandover(ctx context.Context, socket HandoverSocket, patience time.Duration) ([]Armed, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	conn, err := socket.Dial(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("reach earlier dead-man: %w", err)
 	}
@@ -74,19 +104,10 @@ func readAnswer(conn net.Conn) (a answer, err error) {
 
 // listen opens the socket on which a successor requests the handover. stop closes the listener.
 func (h *deadmanLoop) listen(ctx context.Context) (stop func(), err error) {
-	var listener net.Listener
-	err = withSocket(h.config.Dir, func(path string) (err error) {
-		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("remove old dead-man socket: %w", err)
-		}
-		listener, err = new(net.ListenConfig).Listen(ctx, "unix", path)
-		return err
-	})
+	listener, err := h.config.Socket.Listen(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("open dead-man socket: %w", err)
 	}
-	// Unlinking on close could remove the socket of a successor, which has the same name.
-	listener.(*net.UnixListener).SetUnlinkOnClose(false)
 	go h.accept(ctx, listener)
 	return func() { _ = listener.Close() }, nil
 }

@@ -17,6 +17,8 @@ type RunConfig struct {
 	// Dir is the directory of the socket through which a dead-man hands its deadlines to its
 	// successor. "" disables the handover.
 	Dir string
+	// Socket, if set, is used instead of the socket in Dir.
+	Socket HandoverSocket
 	// Patience is the timeout for the handover from a predecessor. The default is 1 s.
 	Patience time.Duration
 	// Fence makes a target unreachable for writers. It is retried until it returns nil, so it must be
@@ -96,6 +98,9 @@ func RunDeadman(ctx context.Context, config RunConfig) error {
 	if config.Patience == 0 {
 		config.Patience = handoverPatience
 	}
+	if config.Socket == nil && config.Dir != "" {
+		config.Socket = socketIn(config.Dir)
+	}
 	h := &deadmanLoop{
 		config: config, armed: map[Target]time.Duration{}, busy: map[Target]bool{}, retry: map[Target]time.Duration{},
 		orders: make(chan order), fenced: make(chan fenceResult, 1), handover: make(chan handover),
@@ -110,8 +115,8 @@ func RunDeadman(ctx context.Context, config RunConfig) error {
 	// into the pipe, and the agent's write has a timeout. The loop applies orders only after the
 	// inherited deadlines, so that an order to forget a target also removes an inherited one.
 	go h.read(ctx)
-	if config.Dir != "" {
-		if inherited := inherit(ctx, config.Dir, config.Patience, config.Logger); len(inherited) > 0 {
+	if config.Socket != nil {
+		if inherited := inherit(ctx, config.Socket, config.Patience, config.Logger); len(inherited) > 0 {
 			h.raise(inherited)
 			h.told = true
 			// The agent passes them to the next dead-man, in case this one dies without a handover.

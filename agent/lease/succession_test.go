@@ -117,7 +117,7 @@ func TestBackstopIsLeftAsItWas(t *testing.T) {
 	}
 	until(t, "told", func() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.guards > 0 })
 	until(t, "taken over", func() bool {
-		inherit(t.Context(), dir, time.Minute, slog.New(slog.DiscardHandler))
+		inherit(t.Context(), socketIn(dir), time.Minute, slog.New(slog.DiscardHandler))
 		return len(done) > 0
 	})
 	if err := <-done; err != nil || !slices.Equal(w.left, []bool{false}) {

@@ -37,8 +37,7 @@ func (c *Client) openPlain(ctx context.Context, p *Pull, header string) error {
 	if err != nil || len(offer.Ticket) != ticketBytes || !within(c.cfg.PlainNetworks, at.Addr().Unmap()) {
 		return fmt.Errorf("source offers its stream at %q, which is not in a trusted network: %w (%w)", offer.Address, zfs.ErrInvalid, errNoPlain)
 	}
-	dialer := net.Dialer{Timeout: c.cfg.DialTimeout, KeepAlive: 15 * time.Second}
-	conn, err := dialer.DialContext(ctx, "tcp", offer.Address)
+	conn, err := c.cfg.Dial.Within(ctx, c.cfg.DialTimeout, "tcp", offer.Address)
 	if err != nil {
 		return fmt.Errorf("connect to plain stream: %v: %w (%w)", err, ErrUnreachable, errNoPlain)
 	}

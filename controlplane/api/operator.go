@@ -106,7 +106,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 		Consent:       answer.Consent,
 		Removed:       answer.Status == consensus.JoinRemoved,
 
-		CommandVersion:  raftfsm.CommandVersion,
+		CommandVersion:  cmp.Or(s.CommandVersion, raftfsm.CommandVersion),
 		RulesHash:       s.Policies.Policy().Hash(),
 		AuthorityEndsAt: upkeep.AuthorityEnds,
 		OverdueBackup:   upkeep.Backup,

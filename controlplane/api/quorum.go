@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"net"
 	"time"
 
 	"connectrpc.com/connect"
@@ -41,15 +40,15 @@ func (s *operators) GetNode(ctx context.Context, req *tarnv1.GetNodeRequest) (*t
 				address = m.GetAddress()
 			}
 		}
-		if address != "" && !takesConnections(ctx, address) {
+		if address != "" && !s.takesConnections(ctx, address) {
 			node.Unreached = append(node.Unreached, address)
 		}
 	}
 	return node, nil
 }
 
-func takesConnections(ctx context.Context, address string) bool {
-	conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", address)
+func (c *core) takesConnections(ctx context.Context, address string) bool {
+	conn, err := c.Dial.Within(ctx, 2*time.Second, "tcp", address)
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}

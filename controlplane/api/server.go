@@ -18,6 +18,7 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/controlplane/observe"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/dial"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 	"tarn/raftfsm"
@@ -79,6 +80,9 @@ type Config struct {
 	Cluster    Cluster
 	Membership Membership
 	Quorum     Quorum
+	// CommandVersion and Dial are those of the node's configuration; optional.
+	CommandVersion uint32
+	Dial           dial.Func
 	// Advertise and AdminListen are the keys advertise and admin.listen of this node; optional.
 	Advertise, AdminListen string
 	// Soft and Leases hold the hosts' reports and the granted leases in the leader's memory. They are

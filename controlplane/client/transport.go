@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"tarn/internal/dial"
 )
 
 const (
@@ -42,6 +44,10 @@ func newTransport(conf *tls.Config) *http.Transport {
 		IdleConnTimeout:     idleTimeout,
 		HTTP2:               &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingTimeout},
 	}
+}
+
+func (c Config) dialInTime(ctx context.Context, network, address string) (net.Conn, error) {
+	return dial.Func(c.Dial).Within(ctx, dialTimeout, network, address)
 }
 
 // dialWithAckLimit calls DialTLS, and sets ackTimeout. A caller with longer attempts may have a slow line, and gets none.

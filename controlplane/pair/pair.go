@@ -11,7 +11,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	"tarn/internal/durable"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -82,7 +82,7 @@ func (r record) name() string {
 // Pair tracks the other node of a two-node cluster, and performs takeovers. Safe for concurrent use.
 type Pair struct {
 	cfg    Config
-	change sync.Mutex // serializes updates; readers do not take it
+	change loop.Turn // serializes updates; readers do not take it
 	other  atomic.Pointer[record]
 	// Results of the last poll of the other node. silent: it did not respond. rival: it has a cluster
 	// in which this node has no vote. left: it no longer waits for this node.
@@ -92,7 +92,7 @@ type Pair struct {
 // Open reads the record of the other node, and makes any pending change to the Raft log, which must
 // not be in use. alone must make this node the log's only member.
 func Open(cfg Config, alone func() error) (*Pair, error) {
-	p, r := &Pair{cfg: cfg}, record{}
+	p, r := &Pair{cfg: cfg, change: loop.NewTurn()}, record{}
 	file := filepath.Join(cfg.Dir, recordFile)
 	text, err := os.ReadFile(file)
 	if err == nil {

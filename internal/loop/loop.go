@@ -49,3 +49,16 @@ func Wake(c chan<- struct{}) {
 	default:
 	}
 }
+
+// Turn is a mutex that may be held across a slow call. Unlike with sync.Mutex, the virtual time of testing/synctest passes
+// while a goroutine waits for it.
+type Turn chan struct{}
+
+// NewTurn returns a Turn that is free.
+func NewTurn() Turn { return make(Turn, 1) }
+
+// Lock waits for the turn.
+func (t Turn) Lock() { t <- struct{}{} }
+
+// Unlock ends the turn.
+func (t Turn) Unlock() { <-t }

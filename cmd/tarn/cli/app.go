@@ -8,6 +8,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/dial"
 )
 
 // app holds the state of one invocation of the API client.
@@ -22,6 +23,8 @@ type app struct {
 	byToken bool
 	// endpoint describes the control plane for third-party clients.
 	endpoint endpoint
+	// network is Program.Dial.
+	network dial.Func
 	// key is the idempotency flag with its value, or "" if the command has none.
 	key string
 	// keyMinted means that the user has not given that flag.

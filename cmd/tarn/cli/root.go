@@ -15,6 +15,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/local"
+	"tarn/internal/dial"
 )
 
 // root is the grammar of the command line.
@@ -91,12 +92,15 @@ func Run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stder
 type Program struct {
 	// Version is the version of the release. If it is empty, the Go module's version is reported.
 	Version string
+	// Dial opens the connections to the API; optional.
+	Dial dial.Func
 }
 
 // Run is like the function Run. The commands and daemons report p.Version.
 func (p Program) Run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	a := newApp(env, stdin, stdout, stderr)
 	a.Version, a.Revision = buildInfo(p.Version)
+	a.network = p.Dial
 	code := run(ctx, args, a)
 	if a.api != nil {
 		a.api.Close()
