@@ -1,0 +1,150 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/google/uuid"
+
+	"tarn/controlplane"
+	"tarn/controlplane/client"
+	"tarn/controlplane/identity"
+	"tarn/zfs/memzfs"
+)
+
+// shape says where the nodes of a cluster run.
+type shape string
+
+const (
+	oneServer  shape = "one server"
+	twoServers shape = "two servers"
+	// withWitness has two servers, and a third node on the machine n1.
+	withWitness shape = "two and a witness"
+	// threeNodes has its nodes on the machines n1 to n3, apart from the hosts.
+	threeNodes shape = "three nodes"
+)
+
+// cluster describes the machines of a schedule. The hosts are s1, s2 and so on, and the off-site host is box.
+type cluster struct {
+	Shape   shape
+	Hosts   int
+	Offsite bool
+	// OldNode names a machine whose node offers only the previous command version, until it is upgraded.
+	OldNode string
+	// ShortCertificates gives the hosts certificates of five minutes.
+	ShortCertificates bool
+	// FirstCopy is how long a full stream takes, and Latency is that of the network.
+	FirstCopy, Latency time.Duration
+}
+
+func drawCluster(r *rand.Rand) cluster {
+	c := cluster{Shape: pick(r, []shape{oneServer, twoServers, twoServers, twoServers, withWitness, withWitness, threeNodes, threeNodes, threeNodes}), Hosts: 2}
+	switch c.Shape {
+	case oneServer:
+		c.Hosts = 1
+	case threeNodes:
+		c.Hosts = pick(r, []int{2, 2, 2, 3, 3, 4})
+	}
+	if c.Shape != oneServer && r.IntN(5) == 0 {
+		c.OldNode = map[bool]string{true: "s1", false: "n1"}[c.Shape == twoServers]
+	}
+	c.Offsite, c.ShortCertificates = r.IntN(3) == 0, r.IntN(3) == 0
+	c.FirstCopy = pick(r, []time.Duration{0, 0, 5 * time.Second, 20 * time.Second})
+	c.Latency = pick(r, []time.Duration{0, 0, 0, 2 * time.Millisecond})
+	return c
+}
+
+func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
+
+// hasThirdVote reports whether the control plane survives the loss of any host.
+func (c cluster) hasThirdVote() bool { return c.Shape == withWitness || c.Shape == threeNodes }
+
+// install makes the machines, with their certificates and pools. All are off.
+func (w *world) install() {
+	ca, err := identity.NewCA("sim")
+	w.must(err)
+	for i := range w.cluster.Hosts {
+		m := w.addMachine(fmt.Sprint("s", i+1))
+		w.installAgent(m, ca, identity.RoleAgent)
+		if w.cluster.Shape != threeNodes {
+			w.installNode(m, ca)
+		}
+	}
+	for i := range map[shape]int{withWitness: 1, threeNodes: 3}[w.cluster.Shape] {
+		w.installNode(w.addMachine(fmt.Sprint("n", i+1)), ca)
+	}
+	if w.cluster.Offsite {
+		w.installAgent(w.addMachine("box"), ca, identity.RoleOffsite)
+	}
+	w.installDesk(ca)
+}
+
+func (w *world) addMachine(name string) *machine {
+	m := &machine{name: name, ip: netip.AddrFrom4([4]byte{192, 0, 2, byte(len(w.machines) + 1)})}
+	w.machines = append(w.machines, m)
+	return m
+}
+
+func (w *world) installNode(m *machine, ca *identity.CA) {
+	m.node = &node{daemon: daemon{disk: w.newDisk()}, old: m.name == w.cluster.OldNode}
+	id, err := controlplane.NodeID(m.node.disk)
+	w.must(err)
+	w.issue(ca, m.node.disk, identity.Subject{Role: identity.RoleControl, ID: id})
+	w.must(ca.Save(filepath.Join(m.node.disk, "pki")))
+	w.nodes = append(w.nodes, m)
+}
+
+func (w *world) installAgent(m *machine, ca *identity.CA, role identity.Role) {
+	m.host = &host{daemon: daemon{disk: w.newDisk()}, id: uuid.NewString(), offsite: role == identity.RoleOffsite}
+	m.host.pool.Store(memzfs.New(uint64(len(w.machines)), poolName))
+	subject := identity.Subject{Role: role, ID: m.host.id}
+	if w.cluster.ShortCertificates && !m.host.offsite {
+		subject.TTL = 5 * time.Minute
+	}
+	w.issue(ca, m.host.disk, subject)
+	w.hosts = append(w.hosts, m)
+}
+
+// installDesk makes the operator's machine, which reaches all others.
+func (w *world) installDesk(ca *identity.CA) {
+	w.desk = &sockets{net: w.net, ip: netip.MustParseAddr("192.0.2.100")}
+	w.net.change(func() { w.net.powered[w.desk.ip] = true })
+	dir := filepath.Join(w.dir, "desk")
+	w.issue(ca, dir, identity.Subject{Role: identity.RoleOperator, ID: uuid.NewString(), TTL: 365 * 24 * time.Hour})
+	var err error
+	w.operator, err = identity.LoadMaterial(filepath.Join(dir, "pki"))
+	w.must(err)
+	w.api = w.clientOf(w.nodes...)
+}
+
+func (w *world) clientOf(nodes ...*machine) *client.Client {
+	api, err := client.New(client.Config{
+		Addresses: addressesOf(nodes), TLS: w.operator.ClientConfig(identity.RoleControl), Dial: w.desk.dial,
+		Project: "default", Reason: "simulation", Attempt: 4 * time.Second,
+	})
+	w.must(err)
+	return api
+}
+
+func (w *world) issue(ca *identity.CA, disk string, s identity.Subject) {
+	cert, key, err := ca.IssueKey(s)
+	w.must(err)
+	w.must(identity.SaveNode(filepath.Join(disk, "pki"), ca.CertPEM(), cert, key))
+}
+
+func (w *world) newDisk() string {
+	dir, err := os.MkdirTemp(w.dir, "")
+	w.must(err)
+	return dir
+}
+
+func addressesOf(nodes []*machine) (all []string) {
+	for _, m := range nodes {
+		all = append(all, m.address(nodePort))
+	}
+	return all
+}

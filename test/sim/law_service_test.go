@@ -1,0 +1,246 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// promise is a row of the table in fencing.md: while its condition holds, a share is not unserved for longer than its time.
+type promise struct {
+	name  string
+	time  time.Duration
+	holds func(*service, *tarnv1.Share, *shareFacts) bool
+}
+
+var promises = []promise{
+	{"its owner reaches the leader", 90 * time.Second, (*service).ownerIsLed},
+	{"its owner reaches all copies, or needs none", 30 * time.Second, (*service).goesOnWithoutLeader},
+	{"it has never had a copy, and its owner has booted alone", 30 * time.Second, (*service).bootsAlone},
+	{"its owner is gone, and a copy was in sync", 90 * time.Second, (*service).failsOver},
+}
+
+// learningTime is how long hosts that reach the leader may take to know and to save the state of a share.
+const learningTime = 15 * time.Second
+
+// service checks that shares are served when the manual says so.
+type service struct {
+	w      *world
+	hosts  map[*machine]*hostFacts
+	shares map[string]*shareFacts
+	// nodes describes the running nodes and their links, and nodesChanged is when that last changed.
+	nodes        string
+	nodesChanged time.Time
+	reunited     span
+	wordOfBoot   int // the survivor's boot in which it has taken over
+}
+
+type hostFacts struct {
+	process *process
+	led     span
+	// unsure is set if the agent may have been refused as a new boot, and has not been admitted since.
+	unsure bool
+	// admittedBoot is the last boot that a leader has admitted, and nodeBoot the last in which the host reached any node.
+	admittedBoot, nodeBoot int
+	// bootedBesideLeader is set if the host has reached a quorum of all nodes ever since its boot.
+	bootedBesideLeader bool
+	boots              int
+}
+
+type shareFacts struct {
+	// terms describes all that the hosts have to know of the share.
+	terms  string
+	steady span
+	// confirmedBoot is the owner's boot in which all hosts have known the terms, or 0.
+	confirmedBoot int
+	hadCopy       bool
+	// replicating is by copy, and inSyncAt has when that last had lasted long enough.
+	replicating map[*machine]*span
+	inSyncAt    map[*machine]time.Time
+	// former is the owner that is gone since goneAt, and heirs are the copies that were in sync then.
+	former *machine
+	goneAt time.Time
+	heirs  []*machine
+	unkept []span // by promise
+}
+
+func newService(w *world) service {
+	return service{w: w, hosts: map[*machine]*hostFacts{}, shares: map[string]*shareFacts{}}
+}
+
+// observe notes the state of machines and links.
+func (s *service) observe() {
+	var nodes []byte
+	for _, a := range s.w.nodes {
+		for _, b := range s.w.nodes {
+			nodes = append(nodes, map[bool]byte{true: 1}[a.node.process != nil && s.w.net.connects(route{a.ip, b.ip})])
+		}
+	}
+	if string(nodes) != s.nodes {
+		s.nodes, s.nodesChanged = string(nodes), time.Now()
+	}
+	o := &s.w.oracle
+	if s.reunited.note(o.absent != nil && len(s.w.quorum()) == 2); s.reunited.lasts(45 * time.Second) {
+		o.absent = nil
+	}
+	for _, m := range s.w.hosts {
+		s.observeHost(m)
+	}
+}
+
+func (s *service) observeHost(m *machine) {
+	if s.hosts[m] == nil {
+		s.hosts[m] = &hostFacts{admittedBoot: 1}
+	}
+	f, led := s.hosts[m], s.w.isLed(m)
+	if f.process != m.host.process {
+		f.process, f.led, f.unsure = m.host.process, span{}, false
+	}
+	f.bootedBesideLeader = (f.bootedBesideLeader || f.boots != m.boots) && led && len(s.w.quorum()) == len(s.w.nodes) && s.nodesChanged.Before(m.booted.Add(-time.Minute))
+	f.boots = m.boots
+	if f.led.note(led); f.led.lasts(refusalTime) {
+		f.admittedBoot, f.unsure = m.boots, false
+		s.w.oracle.forgetTold(m)
+	}
+	if s.w.reachesANode(m) {
+		f.nodeBoot, f.unsure = m.boots, f.admittedBoot != m.boots
+	}
+}
+
+// forget ends the promises that rest on what a host has saved.
+func (s *service) forget(m *machine) {
+	for _, share := range s.w.oracle.shares() {
+		if f := s.shares[share.GetId()]; f != nil && s.w.oracle.replicaOn(share, m) != nil {
+			f.confirmedBoot, f.steady = 0, span{}
+		}
+	}
+}
+
+func (s *service) check() {
+	for _, m := range s.w.hosts {
+		if m.host.frozen || m.host.poolLost.Load() {
+			s.forget(m)
+		}
+	}
+	for _, share := range s.w.oracle.shares() {
+		f, served := s.factsOf(share), s.w.oracle.serves(share)
+		s.noteDeparture(share, f, served)
+		s.noteTerms(share, f, served)
+		for i, p := range promises {
+			if f.unkept[i].note(!served && p.holds(s, share, f)); f.unkept[i].lasts(p.time) {
+				s.w.broken(isServed, "%s is not served for %s, although %s", share.GetName(), p.time, p.name)
+			}
+		}
+	}
+}
+
+func (o *oracle) serves(s *tarnv1.Share) bool {
+	return slices.ContainsFunc(o.mounts, func(m mount) bool { return m.writable && m.replica == s.GetFencing().GetOwnerReplicaId() })
+}
+
+func (s *service) factsOf(share *tarnv1.Share) *shareFacts {
+	if s.shares[share.GetId()] == nil {
+		s.shares[share.GetId()] = &shareFacts{
+			replicating: map[*machine]*span{}, inSyncAt: map[*machine]time.Time{}, unkept: make([]span, len(promises)), hadCopy: s.w.oracle.forked,
+		}
+	}
+	return s.shares[share.GetId()]
+}
+
+// noteTerms finds out whether all hosts of a share know its present state.
+func (s *service) noteTerms(share *tarnv1.Share, f *shareFacts, served bool) {
+	o, fencing := &s.w.oracle, share.GetFencing()
+	owner, copies := o.hostOf(o.ownerOf(share)), o.copiesOf(share)
+	terms := fmt.Sprint(fencing.GetEpoch(), isMoving(share), fencing.GetOnIsolation(), fencing.GetPledging().GetVersion(), namesOf(copies))
+	if terms != f.terms {
+		f.terms, f.steady, f.confirmedBoot = terms, span{}, 0
+	}
+	f.hadCopy = f.hadCopy || len(copies) > 0
+	steady := served && s.hosts[owner].led.holds() && !isMoving(share)
+	for _, m := range copies {
+		steady = steady && s.hosts[m].led.holds() && o.replicaOn(share, m).GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
+	}
+	if f.steady.note(steady); f.steady.lasts(learningTime) {
+		f.confirmedBoot = owner.boots
+	}
+}
+
+// noteDeparture finds out which copies are in sync when the owner is gone.
+func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool) {
+	o := &s.w.oracle
+	owner := o.hostOf(o.ownerOf(share))
+	if f.former != nil && (!s.w.isGone(f.former) || served && owner != f.former) {
+		f.former, f.heirs = nil, nil
+	}
+	if f.former == nil && s.w.isGone(owner) {
+		f.former, f.goneAt = owner, time.Now()
+		f.heirs = slices.DeleteFunc(o.copiesOf(share), func(m *machine) bool { return time.Since(f.inSyncAt[m]) > 2*tick })
+	}
+	for _, m := range o.copiesOf(share) {
+		if f.replicating[m] == nil {
+			f.replicating[m] = &span{}
+		}
+		f.replicating[m].note(served && s.hosts[owner].led.holds() && s.hosts[m].led.holds() && s.w.linked(owner, m))
+		if f.replicating[m].lasts(learningTime) && f.confirmedBoot == owner.boots {
+			f.inSyncAt[m] = time.Now()
+		}
+	}
+}
+
+// heirsOf returns the copies that were in sync when the owner of a share left, as far as the present leader can know that.
+func (s *service) heirsOf(shareID string) []*machine {
+	if f := s.shares[shareID]; f != nil && s.nodesChanged.Before(f.goneAt.Add(tick)) {
+		return f.heirs
+	}
+	return nil
+}
+
+func (s *service) ownerIsLed(share *tarnv1.Share, _ *shareFacts) bool {
+	o := &s.w.oracle
+	return !isStopped(share) && s.hosts[o.hostOf(o.ownerOf(share))].led.holds()
+}
+
+func (s *service) goesOnWithoutLeader(share *tarnv1.Share, f *shareFacts) bool {
+	o := &s.w.oracle
+	owner, copies := o.hostOf(o.ownerOf(share)), o.copiesOf(share)
+	if f.confirmedBoot != owner.boots || !owner.works() {
+		return false
+	}
+	valid := func(m *machine) bool { return time.Now().Before(m.host.certificateEnd()) }
+	pledges := func(m *machine) bool {
+		return m.works() && s.w.linked(owner, m) && !s.hosts[m].unsure && valid(m) && valid(owner)
+	}
+	return !s.w.cluster.hasThirdVote() || !slices.ContainsFunc(copies, func(m *machine) bool { return !pledges(m) })
+}
+
+func (s *service) bootsAlone(share *tarnv1.Share, f *shareFacts) bool {
+	o := &s.w.oracle
+	owner := o.hostOf(o.ownerOf(share))
+	return !f.hadCopy && f.confirmedBoot > 0 && owner.works() && s.hosts[owner].nodeBoot == f.confirmedBoot && owner.boots > f.confirmedBoot
+}
+
+func (s *service) failsOver(share *tarnv1.Share, _ *shareFacts) bool {
+	o := &s.w.oracle
+	ready := func(m *machine) bool {
+		r := o.replicaOn(share, m)
+		return s.hosts[m].led.holds() && r != nil && r.GetStatus() != tarnv1.Status_STATUS_DELETING
+	}
+	automatic := share.GetExtraSpecs()["tarn:auto_failover"] != "" && s.w.cluster.hasThirdVote()
+	return automatic && (!isMoving(share) || share.GetFencing().GetAutomatic()) && slices.ContainsFunc(s.heirsOf(share.GetId()), ready)
+}
+
+// awaited reports whether a promise is running for a share that is not served.
+func (s *service) awaited() bool {
+	for _, f := range s.shares {
+		if slices.ContainsFunc(f.unkept, span.holds) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *service) allConfirmed() bool {
+	return !slices.ContainsFunc(s.w.oracle.shares(), func(share *tarnv1.Share) bool { return s.factsOf(share).confirmedBoot == 0 })
+}

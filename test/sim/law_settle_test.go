@@ -1,0 +1,130 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/cmd/tarn/cli"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// settlingTime is how long a cluster may take to settle once all is mended.
+const settlingTime = 6 * time.Minute
+
+// decisions are the problems that stay until a person decides something.
+var decisions = []tarnv1.ProblemKind{
+	tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS,
+	tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_UNREADY,
+	tarnv1.ProblemKind_PROBLEM_KIND_MAINTENANCE, tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, tarnv1.ProblemKind_PROBLEM_KIND_SETTING_HELD,
+}
+
+// settle mends all faults. Then each share must be served, each copy must catch up, and each problem that is left must be a
+// decision with a command that works.
+func (w *world) settle() {
+	w.take(step{event: "await"})
+	for _, event := range []string{"mend-links", "mend-disks", "boot"} {
+		w.take(step{event: event})
+	}
+	if old := w.cluster.OldNode; old != "" && w.machine(old).node.old {
+		w.take(step{pause: 10 * time.Second, event: "upgrade", args: []string{old}})
+	}
+	var problems []*tarnv1.Problem
+	for begun := time.Now(); w.verdict == nil; w.wait(2 * time.Second) {
+		w.must(w.boot(nil)) // an agent may still have been stopping
+		var unsettled error
+		if problems, unsettled = w.checkSettled(); unsettled == nil {
+			break
+		}
+		if time.Since(begun) > settlingTime {
+			w.describe()
+			w.broken(settles, "%v", unsettled)
+		}
+	}
+	w.oracle.checkAllKept()
+	for _, p := range problems {
+		w.checkCommand(p)
+	}
+}
+
+// checkSettled returns the problems that are left, or why the cluster has not settled.
+func (w *world) checkSettled() ([]*tarnv1.Problem, error) {
+	for s := range w.oracle.log.Shares() {
+		if err := w.oracle.checkShareSettled(s); err != nil {
+			return nil, err
+		}
+	}
+	for _, m := range w.oracle.mounts {
+		if m.writable && w.oracle.isExcused(m) {
+			return nil, fmt.Errorf("%s still takes writes", m.machine.name)
+		}
+	}
+	status, err := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
+	problems := slices.DeleteFunc(status.GetProblemDetails(), func(p *tarnv1.Problem) bool {
+		return w.cluster.ShortCertificates && p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS // it is said of the last day
+	})
+	for _, p := range problems {
+		if !slices.Contains(decisions, p.GetKind()) {
+			return nil, fmt.Errorf("%s stays: %s", p.GetKind(), p.GetText())
+		}
+	}
+	return problems, err
+}
+
+// checkShareSettled ends the writes of a share once it is served, so that its copies can catch up.
+func (o *oracle) checkShareSettled(s *tarnv1.Share) error {
+	if !o.serves(s) || isStopped(s) {
+		return fmt.Errorf("%s is not served", s.GetName())
+	}
+	o.idle[s.GetName()] = true
+	for _, r := range o.log.ReplicasOfShare(s.GetId()) {
+		if o.contentOf(r) != o.contentOf(o.ownerOf(s)) {
+			return fmt.Errorf("the copy of %s on %s does not catch up", s.GetName(), o.hostOf(r).name)
+		}
+	}
+	return nil
+}
+
+func (o *oracle) contentOf(r *tarnv1.Replica) string {
+	return o.hostOf(r).host.pool.Load().Lying(cmp.Or(r.GetDataset(), poolName+"/tarn/"+r.GetId()))
+}
+
+// checkCommand runs the command that a problem names, with the real command line.
+func (w *world) checkCommand(p *tarnv1.Problem) {
+	if w.verdict != nil {
+		return
+	}
+	config := filepath.Join(w.dir, "desk", "client.toml")
+	text := fmt.Sprintf("addresses = [\"%s\"]\npki = \"pki\"\n", strings.Join(addressesOf(w.nodes), `", "`))
+	w.must(os.WriteFile(config, []byte(text), 0o600))
+	var output strings.Builder
+	var code int
+	done := make(chan struct{})
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		defer close(done)
+		args := strings.Fields(strings.TrimPrefix(p.GetCommand(), "tarn "))
+		code = cli.Program{Dial: w.desk.dial}.Run(ctx, args, []string{"TARN_CONFIG=" + config}, strings.NewReader(""), &output, &output)
+	}()
+	w.runUntil(settlingTime, done, func() bool { return false })
+	cancel()
+	if <-done; code != 0 || p.GetCommand() == "" {
+		w.broken(settles, "%s: `%s` ends with %d: %s", p.GetKind(), p.GetCommand(), code, &output)
+	}
+}
+
+// describe notes the cluster's own account of its trouble.
+func (w *world) describe() {
+	status, err := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
+	if err != nil {
+		w.note("    status: %v", err)
+	}
+	for _, text := range status.GetProblems() {
+		w.note("    problem: %s", text)
+	}
+}

@@ -1,0 +1,210 @@
+package sim
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// failoverLimit is the tarn:auto_failover of the shares that have it.
+const failoverLimit = 40 * time.Second
+
+var errUntrue = errors.New("an operator would not do that now")
+
+// specsOf returns the extra specs for the words readable or dr, and auto or manual.
+func specsOf(kind, failover string) map[string]string {
+	specs := map[string]string{"driver_handles_share_servers": "false", "replication_type": kind, "tarn:rpo": "10s"}
+	if failover == "auto" {
+		specs["tarn:auto_failover"] = failoverLimit.String()
+	}
+	return specs
+}
+
+// createShare takes the share's name, its host, and the words of specsOf.
+func (w *world) createShare(args []string) error {
+	name := args[0]
+	if _, err := ask(w, w.api.ShareTypes.CreateShareType, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specsOf(args[2], args[3])}); err != nil {
+		return err
+	}
+	_, err := ask(w, w.api.Shares.CreateShare, &tarnv1.CreateShareRequest{Name: name, SizeGib: 1, ShareType: name, OnlyHost: args[1]})
+	if err == nil {
+		w.within(time.Minute, func() bool {
+			return w.oracle.ownerOf(w.oracle.share(name)).GetStatus() == tarnv1.Status_STATUS_AVAILABLE
+		})
+	}
+	return err
+}
+
+// calm waits until the copies are in sync, and the owners know it.
+func (w *world) calm([]string) error {
+	w.within(time.Minute, w.oracle.service.allConfirmed)
+	return nil
+}
+
+func (w *world) createCopy(args []string) error {
+	req := &tarnv1.CreateReplicaRequest{ShareId: w.oracle.share(args[0]).GetId(), OnlyHost: args[1]}
+	if w.machine(args[1]).host.offsite {
+		req.Offsite = &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}
+	}
+	_, err := ask(w, w.api.Replicas.CreateReplica, req)
+	return err
+}
+
+func (w *world) deleteCopy(args []string) error {
+	return w.deleteReplica(w.oracle.replicaOn(w.oracle.share(args[0]), w.machine(args[1])))
+}
+
+// deleteReplica uses force only if the replica's host is off.
+func (w *world) deleteReplica(r *tarnv1.Replica) error {
+	if r == nil {
+		return errUntrue
+	}
+	_, err := ask(w, w.api.Replicas.DeleteReplica, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: !w.oracle.hostOf(r).on()})
+	return err
+}
+
+func (w *world) allow(args []string) error {
+	rule, err := ask(w, w.api.AccessRules.AllowAccess, &tarnv1.AllowAccessRequest{
+		ShareId: w.oracle.share(args[0]).GetId(), AccessType: "ip", AccessTo: args[1], AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW,
+	})
+	if err == nil {
+		w.oracle.denials.allowed[args[1]] = rule
+	}
+	return err
+}
+
+func (w *world) deny(args []string) error {
+	rule := w.oracle.denials.allowed[args[0]]
+	if rule == nil {
+		return errUntrue
+	}
+	_, err := ask(w, w.api.AccessRules.DenyAccess, &tarnv1.GetRequest{Id: rule.GetId()})
+	if err == nil {
+		w.oracle.denials.deny(args[0])
+	}
+	return err
+}
+
+func (w *world) promote(args []string) error {
+	target := w.oracle.replicaOn(w.oracle.share(args[0]), w.machine(args[1]))
+	_, err := ask(w, w.api.Replicas.PromoteReplica, &tarnv1.PromoteReplicaRequest{Id: target.GetId(), OpId: uuid.NewString()})
+	return err
+}
+
+// force attests that the owner's host is off, if it is.
+func (w *world) force(args []string) error {
+	share := w.oracle.share(args[0])
+	owner, target := w.oracle.hostOf(w.oracle.ownerOf(share)), w.oracle.replicaOn(share, w.machine(args[1]))
+	_, err := ask(w, w.api.Replicas.PromoteReplica, &tarnv1.PromoteReplicaRequest{
+		Id: target.GetId(), OpId: uuid.NewString(), Force: true, Consent: &tarnv1.Consent{Reason: "simulation"},
+		AttestHostIsDown: owner != nil && !owner.on(),
+	})
+	return err
+}
+
+func (w *world) cancel(args []string) error {
+	share := w.oracle.share(args[0])
+	op := cmp.Or(share.GetFencing().GetPreparing().GetOpId(), share.GetFencing().GetOpId())
+	_, err := ask(w, w.api.Replicas.CancelPromotion, &tarnv1.CancelPromotionRequest{ShareId: share.GetId(), OpId: op})
+	return err
+}
+
+// failOver waits until the leader misses a host, and fails it over. It attests that the host is off, if it is.
+func (w *world) failOver(args []string) error {
+	m := w.machine(args[0])
+	req := &tarnv1.FailOverHostRequest{Id: m.name, DryRun: true, AttestHostIsDown: !m.on()}
+	plan, err := ask(w, w.api.Hosts.FailOverHost, req)
+	for begun := time.Now(); len(plan.GetConsents()) == 0 && time.Since(begun) < 20*time.Second && w.verdict == nil; {
+		w.wait(5 * time.Second)
+		plan, err = ask(w, w.api.Hosts.FailOverHost, req)
+	}
+	if len(plan.GetConsents()) == 0 {
+		return cmp.Or(err, fmt.Errorf("no share can move: %v", plan.GetPlan().GetShares()))
+	}
+	w.oracle.checkForecast(plan.GetPlan())
+	req.DryRun, req.Consents, req.Reason = false, plan.GetConsents(), "simulation"
+	done, err := ask(w, w.api.Hosts.FailOverHost, req)
+	for _, refusal := range done.GetRefusals() {
+		err = errors.Join(err, errors.New(refusal))
+	}
+	return err
+}
+
+// takeOver does the steps of `tarn takeover` on one of two servers, if the other is off.
+func (w *world) takeOver(args []string) error {
+	survivor := w.machine(args[0])
+	other := w.nodes[1-slices.Index(w.nodes, survivor)]
+	if other.on() || !survivor.on() {
+		return errUntrue
+	}
+	api := w.clientOf(survivor)
+	defer api.Close()
+	if _, err := ask(w, api.Operator.TakeOver, &tarnv1.TakeOverRequest{Off: []string{other.name}}); err != nil {
+		return err
+	}
+	w.oracle.tookOver(survivor, other)
+	w.wait(5 * time.Second)
+	return w.failOver([]string{other.name})
+}
+
+func (w *world) drain(args []string) error {
+	_, err := ask(w, w.api.Hosts.DrainHost, &tarnv1.DisableHostRequest{Id: args[0], Reason: "simulation"})
+	return err
+}
+
+func (w *world) evacuate(args []string) error {
+	_, err := ask(w, w.api.Hosts.Evacuate, &tarnv1.MoveSharesRequest{HostId: args[0]})
+	return err
+}
+
+func (w *world) failBack(args []string) error {
+	_, err := ask(w, w.api.Hosts.FailBack, &tarnv1.MoveSharesRequest{HostId: args[0]})
+	return err
+}
+
+// removeHost removes a host that is off, with its copies.
+func (w *world) removeHost(args []string) error {
+	m := w.machine(args[0])
+	if m.on() {
+		return errUntrue
+	}
+	for _, share := range w.oracle.shares() {
+		_ = w.deleteReplica(w.oracle.replicaOn(share, m)) // the removal names a replica that is left
+	}
+	w.wait(time.Second)
+	_, err := ask(w, w.api.Hosts.RemoveHost, &tarnv1.GetRequest{Id: m.host.id})
+	return err
+}
+
+// recoverShare brings a share back from the off-site host, if its hosts at home are off or have lost their pools.
+func (w *world) recoverShare(args []string) error {
+	share := w.oracle.share(args[0])
+	if !w.oracle.isLostAtHome(share) {
+		return errUntrue
+	}
+	req := &tarnv1.RecoverSharesRequest{FromHost: "box", Names: []string{share.GetId()}, ToHost: args[1], DryRun: true}
+	plan, err := ask(w, w.api.Replicas.RecoverShares, req)
+	for begun := time.Now(); !canRecover(plan, share) && time.Since(begun) < 20*time.Second && w.verdict == nil; {
+		w.wait(5 * time.Second)
+		plan, err = ask(w, w.api.Replicas.RecoverShares, req)
+	}
+	if !canRecover(plan, share) {
+		return cmp.Or(err, fmt.Errorf("it cannot come back: %v", plan))
+	}
+	w.oracle.recovers(share, plan.GetShares()[0].GetMoment().AsTime())
+	req.DryRun = false
+	_, err = ask(w, w.api.Replicas.RecoverShares, req)
+	return err
+}
+
+func canRecover(plan *tarnv1.Recovery, share *tarnv1.Share) bool {
+	all := plan.GetShares()
+	return len(all) == 1 && all[0].GetObstacle() == "" && all[0].GetShareId() == share.GetId()
+}

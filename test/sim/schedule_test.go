@@ -1,0 +1,187 @@
+package sim
+
+import (
+	"fmt"
+	"io"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// step is an event with its arguments, after a pause.
+type step struct {
+	pause time.Duration
+	event string
+	args  []string
+}
+
+func (s step) String() string {
+	return strings.TrimSpace(fmt.Sprint(s.pause, " ", s.event, " ", strings.Join(s.args, " ")))
+}
+
+// schedule is one life of a cluster. Its seed also chooses how long each storage command takes.
+type schedule struct {
+	seed    uint64
+	cluster cluster
+	steps   []step
+}
+
+// String returns the schedule as a test.
+func (s schedule) String() string {
+	literal := strings.TrimPrefix(fmt.Sprintf("%#v", s.cluster), "sim.")
+	text := fmt.Sprintf("func TestSeed%d(t *testing.T) {\n\treplay(t, %[1]d, %s, `\n", s.seed, literal)
+	for _, step := range s.steps {
+		text += "\t\t" + step.String() + "\n"
+	}
+	return text + "\t`)\n}"
+}
+
+func parseSteps(text string) (steps []step, err error) {
+	for line := range strings.Lines(strings.TrimSpace(text)) {
+		words := strings.Fields(line)
+		if len(words) < 2 {
+			return nil, fmt.Errorf("%q is not a pause and an event", line)
+		}
+		pause, err := time.ParseDuration(words[0])
+		if err != nil {
+			return nil, err
+		}
+		steps = append(steps, step{pause, words[1], words[2:]})
+	}
+	return steps, nil
+}
+
+// play runs the steps that source yields, mends everything, and returns the first broken law, or nil. It records the steps in s.
+func (s *schedule) play(t *testing.T, source func(*world) iter.Seq[step], trace io.Writer) (v *verdict) {
+	playing.Store(s.seed)
+	s.steps = nil
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, s.seed, s.cluster, trace)
+		w.install()
+		defer w.end()
+		w.found()
+		for next := range source(w) {
+			s.steps = append(s.steps, next)
+			if w.take(next); w.verdict != nil {
+				break
+			}
+		}
+		w.settle()
+		v = w.verdict
+	})
+	return v
+}
+
+func (s schedule) repeat(t *testing.T, trace io.Writer) *verdict {
+	steps := s.steps
+	return s.play(t, func(*world) iter.Seq[step] { return slices.Values(steps) }, trace)
+}
+
+// found boots all machines, and waits until the hosts have registered.
+func (w *world) found() {
+	w.must(w.boot(nil))
+	if !w.within(time.Minute, func() bool {
+		return !slices.ContainsFunc(w.hosts, func(m *machine) bool { return !w.oracle.isMember(m) })
+	}) {
+		w.broken(settles, "the hosts of a new cluster do not register")
+	}
+	w.wait(time.Second)
+}
+
+func (w *world) take(s step) {
+	if w.wait(s.pause); w.verdict != nil {
+		return
+	}
+	named, all := func(e event) bool { return e.name == s.event }, slices.Concat(faults, calls)
+	i := slices.IndexFunc(all, named)
+	if i < 0 {
+		w.must(fmt.Errorf("there is no event %q", s.event))
+	}
+	w.note("%s", s)
+	if err := all[i].do(w, s.args); err != nil {
+		w.note("    refused: %.300v", err)
+	}
+	w.oracle.lookAtMachines()
+}
+
+// drawnSteps is the number of steps after those that make the shares.
+const drawnSteps = 14
+
+// draw yields random steps. Each schedule leaves a third of the events out, so that the others meet more often.
+func (c chooser) draw(yield func(step) bool) {
+	for _, s := range c.firstSteps() {
+		if !yield(s) {
+			return
+		}
+	}
+	events := slices.DeleteFunc(slices.Concat(faults, calls), func(e event) bool {
+		return e.weight == 0 || e.name != "boot" && e.name != "off" && c.r.IntN(3) == 0
+	})
+	for range drawnSteps {
+		if !yield(c.nextStep(events)) {
+			return
+		}
+	}
+}
+
+func (c chooser) nextStep(events []event) step {
+	var choices []step
+	for _, e := range events {
+		if args := e.draw(c); args != nil {
+			choices = append(choices, slices.Repeat([]step{{event: e.name, args: args}}, e.weight)...)
+		}
+	}
+	next := pick(c.r, choices)
+	longest := pick(c.r, []time.Duration{200 * time.Millisecond, 3 * time.Second, 10 * time.Second, 30 * time.Second})
+	next.pause = time.Duration(c.r.Int64N(int64(longest))).Round(10 * time.Millisecond)
+	return next
+}
+
+// firstSteps make one or two shares, with up to two copies at home.
+func (c chooser) firstSteps() (steps []step) {
+	add := func(event string, args ...string) { steps = append(steps, step{event: event, args: args}) }
+	for i, name := range []string{"a", "b"}[:pick(c.r, []int{1, 1, 2})] {
+		hosts := namesOf(c.hosts[:c.cluster.Hosts])
+		c.r.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+		add("share", name, hosts[0], pick(c.r, []string{"readable", "readable", "dr"}), pick(c.r, []string{"auto", "manual"}))
+		add("allow", name, fmt.Sprintf("172.16.%d.0/24", i))
+		if c.cluster.Offsite {
+			add("copy", name, "box")
+		}
+		for _, host := range hosts[1:min(len(hosts), pick(c.r, []int{1, 2, 2, 3, 3}))] {
+			add("copy", name, host)
+		}
+	}
+	if c.r.IntN(3) > 0 {
+		add("calm")
+	}
+	return steps
+}
+
+// playSeed draws a schedule while it runs it.
+func playSeed(t *testing.T, seed uint64, trace io.Writer) (schedule, *verdict) {
+	r := rand.New(rand.NewPCG(seed, 0))
+	s := schedule{seed: seed, cluster: drawCluster(r)}
+	v := s.play(t, func(w *world) iter.Seq[step] { return chooser{w, r}.draw }, trace)
+	return s, v
+}
+
+// shorten leaves out each step without which the same law still breaks. Runs differ in their details, so each gets two tries.
+func (s schedule) shorten(t *testing.T, broken law) schedule {
+	breaks := func(s schedule) bool {
+		v := s.repeat(t, io.Discard)
+		return v != nil && v.law == broken
+	}
+	for i := len(s.steps) - 1; i >= 0; i-- {
+		shorter := s
+		shorter.steps = slices.Delete(slices.Clone(s.steps), i, i+1)
+		if breaks(shorter) || breaks(shorter) {
+			s = shorter
+		}
+	}
+	return s
+}
