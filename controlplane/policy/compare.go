@@ -26,7 +26,9 @@ func (p *Policy) Rule(action string) (Rule, bool) {
 
 // Hash returns the SHA-256, in hex, of the rules that differ from the built-in ones. Two nodes with
 // the same rules get the same hash, however their files are formatted.
-func (p *Policy) Hash() string {
+func (p *Policy) Hash() string { return p.hash }
+
+func (p *Policy) hashRules() string {
 	h := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(p.actions)) {
 		a := p.actions[name]

@@ -54,6 +54,14 @@ func TestHashIsOfTheRules(t *testing.T) {
 	}
 }
 
+// Every Hello between nodes asks for the hash.
+func TestHashIsComputedOnce(t *testing.T) {
+	p := parse(t, `"share_replica:promote": "role:operator"`)
+	if n := testing.AllocsPerRun(10, func() { p.Hash() }); n > 0 {
+		t.Errorf("a call makes %.0f allocations", n)
+	}
+}
+
 // TestAnEmptyFileIsNoPolicy: what was cut off must not give back what it closed.
 func TestAnEmptyFileIsNoPolicy(t *testing.T) {
 	for i, c := range []struct {

@@ -35,6 +35,7 @@ type Action struct {
 type Policy struct {
 	actions map[string]actionRule
 	sum     string
+	hash    string
 }
 
 type actionRule struct {
@@ -113,6 +114,7 @@ func Parse(text []byte, actions []Action) (*Policy, error) {
 	if len(all) > 0 {
 		return nil, errors.Join(all...)
 	}
+	p.hash = p.hashRules()
 	return p, nil
 }
 
