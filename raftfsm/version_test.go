@@ -70,6 +70,9 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 		if fd.Name() == "set_host_evacuated" {
 			want = Version11
 		}
+		if slices.Contains([]string{"check_removal", "pin_snapshots", "queue_promotions"}, string(fd.Name())) {
+			want = Version12
+		}
 		if got := VersionOf(c); got != want {
 			t.Errorf("%s needs version %d, want %d", fd.Name(), got, want)
 		}
