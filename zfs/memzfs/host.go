@@ -35,6 +35,7 @@ type dataset struct {
 	name    string
 	guid    zfs.GUID
 	txg     uint64
+	created time.Time
 	props   map[string]string
 	mounted bool
 	origin  *snapshot
@@ -70,7 +71,7 @@ func New(seed uint64, pools ...string) *Host {
 func (h *Host) newDataset(name string, props map[string]string) *dataset {
 	h.txg++
 	h.guid++
-	d := &dataset{name: name, guid: zfs.GUID(h.guid), txg: h.txg, props: maps.Clone(props)}
+	d := &dataset{name: name, guid: zfs.GUID(h.guid), txg: h.txg, created: time.Now(), props: maps.Clone(props)}
 	if d.props == nil {
 		d.props = map[string]string{}
 	}
@@ -145,16 +146,16 @@ func (h *Host) snapshotNamed(op, full string) (*snapshot, error) {
 	return nil, fail(op, full, zfs.ErrNotExist)
 }
 
-func (d *dataset) show() zfs.Dataset {
+func (h *Host) show(d *dataset) zfs.Dataset {
 	out := zfs.Dataset{
-		Name: d.name, GUID: d.guid, CreateTXG: d.txg, Mounted: d.mounted, Mountpoint: d.path(),
-		ReadOnly: d.props[zfs.PropReadOnly] == "on", Used: int64(len(d.data)), Referenced: int64(len(d.data)),
+		Name: d.name, GUID: d.guid, CreateTXG: d.txg, Mounted: d.mounted, Mountpoint: h.mountpoint(d),
+		ReadOnly: h.readOnly(d), Used: int64(len(d.data)), Referenced: int64(len(d.data)),
 		Available: 1 << 40, Written: d.written, User: map[string]zfs.Property{},
 	}
 	if out.CanMount = d.props[zfs.PropCanMount]; out.CanMount == "" {
 		out.CanMount = "on"
 	}
-	if d.props[zfs.PropOverlay] == "off" {
+	if h.property(d, zfs.PropOverlay).Value == "off" {
 		out.Bars = []string{zfs.PropOverlay}
 	}
 	if n := len(d.snaps); n > 0 {
@@ -173,22 +174,21 @@ func (d *dataset) show() zfs.Dataset {
 		_, _ = fmt.Sscan(q, &out.RefQuota)
 	}
 	d.showKey(&out)
-	for k, v := range d.props {
+	for k, p := range h.properties(d) {
 		if strings.Contains(k, ":") {
-			out.User[k] = zfs.Property{Value: v, Source: zfs.SourceLocal}
+			out.User[k] = p
 		}
 	}
 	return out
 }
 
-// Create makes a filesystem.
+// Create makes a filesystem. Like zfs.Host, it mounts it if props say canmount=on, and otherwise defaults to noauto.
 func (h *Host) Create(ctx context.Context, name string, props map[string]string, parents bool) error {
 	return h.do(ctx, "create", name, func() error {
 		if _, ok := h.all[name]; ok {
 			return fail("create", name, zfs.ErrExists)
 		}
-		parent := name[:max(0, strings.LastIndexByte(name, '/'))]
-		for p := parent; h.all[p] == nil; p = p[:max(0, strings.LastIndexByte(p, '/'))] {
+		for p := parentOf(name); h.all[p] == nil; p = parentOf(p) {
 			if !parents || p == "" {
 				return fail("create", name, zfs.ErrNotExist)
 			}
@@ -198,9 +198,18 @@ func (h *Host) Create(ctx context.Context, name string, props map[string]string,
 		if err := d.encrypt(props); err != nil {
 			return err
 		}
-		h.all[name] = d
+		h.insert(d)
 		return nil
 	})
+}
+
+// insert adds a filesystem that was created or cloned.
+func (h *Host) insert(d *dataset) {
+	h.all[d.name] = d
+	if d.props[zfs.PropCanMount] == "" {
+		d.props[zfs.PropCanMount] = "noauto"
+	}
+	d.mounted = h.mountsByItself(d)
 }
 
 // Dataset returns the state of one filesystem.
@@ -208,7 +217,7 @@ func (h *Host) Dataset(ctx context.Context, name string) (out zfs.Dataset, err e
 	err = h.do(ctx, "get", name, func() error {
 		d, err := h.get("get", name)
 		if err == nil {
-			out = d.show()
+			out = h.show(d)
 		}
 		return err
 	})
@@ -221,14 +230,11 @@ func (h *Host) Datasets(ctx context.Context, root string) (out []zfs.Dataset, er
 		if _, err := h.get("list", root); err != nil {
 			return err
 		}
-		for name, d := range h.all {
-			if name == root || strings.HasPrefix(name, root+"/") {
-				out = append(out, d.show())
-			}
+		for _, d := range h.tree(root) {
+			out = append(out, h.show(d))
 		}
 		return nil
 	})
-	slices.SortFunc(out, func(a, b zfs.Dataset) int { return strings.Compare(a.Name, b.Name) })
 	return out, err
 }
 
@@ -242,73 +248,10 @@ func (h *Host) Destroy(ctx context.Context, name string) error {
 		if d.mounted {
 			return fail("destroy", name, zfs.ErrBusy)
 		}
-		if len(d.snaps) > 0 || h.children(name) > 0 {
+		if len(d.snaps) > 0 || len(h.tree(name)) > 1 {
 			return fail("destroy", name, zfs.ErrHasSnapshots)
 		}
 		delete(h.all, name)
-		return nil
-	})
-}
-
-func (h *Host) children(name string) int {
-	n := 0
-	for other := range h.all {
-		if strings.HasPrefix(other, name+"/") {
-			n++
-		}
-	}
-	return n
-}
-
-// Rename moves a filesystem.
-func (h *Host) Rename(ctx context.Context, from, to string) error {
-	return h.do(ctx, "rename", from, func() error {
-		d, err := h.get("rename", from)
-		if err != nil {
-			return err
-		}
-		if _, err := h.get("rename", to[:max(0, strings.LastIndexByte(to, '/'))]); err != nil {
-			return err
-		}
-		if _, ok := h.all[to]; ok {
-			return fail("rename", to, zfs.ErrExists)
-		}
-		if d.mounted || h.children(from) > 0 {
-			return fail("rename", from, zfs.ErrBusy)
-		}
-		delete(h.all, from)
-		d.name = to
-		h.all[to] = d
-		return nil
-	})
-}
-
-// Mount marks a filesystem as mounted. It fails if the key is not loaded.
-func (h *Host) Mount(ctx context.Context, name string) error {
-	return h.do(ctx, "mount", name, func() error {
-		d, err := h.get("mount", name)
-		if err == nil && d.locked() {
-			err = fail("mount", name, zfs.ErrKey)
-		}
-		if err == nil {
-			d.mounted = true
-		}
-		return err
-	})
-}
-
-// Unmount marks a filesystem as unmounted. Without force it fails if Busy is set for it.
-func (h *Host) Unmount(ctx context.Context, name string, force bool) error {
-	return h.do(ctx, "unmount", name, func() error {
-		d, err := h.get("unmount", name)
-		if err != nil {
-			return err
-		}
-		if h.Busy[name] && !force {
-			return fail("unmount", name, zfs.ErrBusy)
-		}
-		delete(h.Busy, name)
-		d.mounted = false
 		return nil
 	})
 }
@@ -322,21 +265,12 @@ func (h *Host) SetRoot(ctx context.Context, name string, _ zfs.RootDir) error {
 			return err
 		case !d.mounted:
 			return fail("set root directory", name, zfs.ErrNotMounted)
-		case d.props[zfs.PropReadOnly] == "on":
+		case h.readOnly(d):
 			return fail("set root directory", name, zfs.ErrReadOnly)
 		}
 		h.Rooted++
 		return nil
 	})
-}
-
-// Fence unmounts a filesystem without running the hooks, as the dead-man would from outside the agent.
-func (h *Host) Fence(name string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if d := h.all[name]; d != nil {
-		d.mounted = false
-	}
 }
 
 // Write appends text to a filesystem like a client, and fails unless it is mounted and writable. With
@@ -351,7 +285,7 @@ func (h *Host) Write(name, text string, root bool) error {
 	if !d.mounted && !root {
 		return fail("write", name, zfs.ErrNotMounted)
 	}
-	if d.props[zfs.PropReadOnly] == "on" && !root {
+	if h.readOnly(d) && !root {
 		return fail("write", name, zfs.ErrReadOnly)
 	}
 	lying, err := d.crypt([]byte(text), len(d.data))
@@ -414,5 +348,5 @@ func (h *Host) Peek(name string) (zfs.Dataset, []zfs.Version, bool) {
 	if !ok {
 		return zfs.Dataset{}, nil, false
 	}
-	return d.show(), d.versions(), true
+	return h.show(d), h.versions(d), true
 }

@@ -3,24 +3,78 @@ package memzfs
 import (
 	"context"
 	"maps"
+	"path"
+	"slices"
+	"strconv"
 	"strings"
 
 	"tarn/zfs"
 )
 
-// path returns the dataset's mountpoint, or "" for none and legacy.
-func (d *dataset) path() string {
-	switch p, own := d.props[zfs.PropMountpoint]; {
-	case !own:
+// notInherited are the properties that apply only to the dataset on which they are set.
+var notInherited = []string{
+	zfs.PropCanMount, zfs.PropQuota, zfs.PropRefQuota, "reservation", "refreservation",
+	zfs.PropEncryption, zfs.PropKeyFormat, zfs.PropKeyLocation,
+}
+
+// lookUp returns a property that is set on a dataset, or that it inherits.
+func (h *Host) lookUp(d *dataset, name string) (zfs.Property, bool) {
+	if value, own := d.props[name]; own {
+		return zfs.Property{Value: value, Source: zfs.SourceLocal}, true
+	}
+	parent := h.all[parentOf(d.name)]
+	if parent == nil || slices.Contains(notInherited, name) {
+		return zfs.Property{}, false
+	}
+	p, ok := h.lookUp(parent, name)
+	if !ok {
+		return p, false
+	}
+	if name == zfs.PropMountpoint && path.IsAbs(p.Value) {
+		p.Value = path.Join(p.Value, path.Base(d.name))
+	}
+	return zfs.Property{Value: p.Value, Source: zfs.SourceInherited}, true
+}
+
+// property is lookUp with the creation time, and with "-" for a property that is not set.
+func (h *Host) property(d *dataset, name string) zfs.Property {
+	if name == "creation" {
+		return zfs.Property{Value: strconv.FormatInt(d.created.Unix(), 10), Source: zfs.SourceNone}
+	}
+	if p, ok := h.lookUp(d, name); ok {
+		return p
+	}
+	return zfs.Property{Value: "-", Source: zfs.SourceDefault}
+}
+
+// properties returns all properties that are set on a dataset, or that it inherits.
+func (h *Host) properties(d *dataset) zfs.Properties {
+	all := zfs.Properties{}
+	for above := d; above != nil; above = h.all[parentOf(above.name)] {
+		for name := range above.props {
+			if p, ok := h.lookUp(d, name); ok {
+				all[name] = p
+			}
+		}
+	}
+	return all
+}
+
+func (h *Host) readOnly(d *dataset) bool { return h.property(d, zfs.PropReadOnly).Value == "on" }
+
+// mountpoint returns a dataset's directory, or "" for none and legacy.
+func (h *Host) mountpoint(d *dataset) string {
+	switch p, set := h.lookUp(d, zfs.PropMountpoint); {
+	case !set:
 		return "/" + d.name
-	case p == "none", p == "legacy":
+	case p.Value == "none", p.Value == "legacy":
 		return ""
 	default:
-		return p
+		return p.Value
 	}
 }
 
-// Get returns native and user properties. This engine has no inheritance.
+// Get returns native and user properties, with their sources.
 func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[string]zfs.Property, err error) {
 	err = h.do(ctx, "get", name, func() error {
 		d, err := h.get("get", name)
@@ -29,17 +83,14 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[s
 		}
 		out = map[string]zfs.Property{}
 		for _, p := range props {
-			out[p] = zfs.Property{Value: "-", Source: zfs.SourceDefault}
-			if v, own := d.props[p]; own {
-				out[p] = zfs.Property{Value: v, Source: zfs.SourceLocal}
-			}
+			out[p] = h.property(d, p)
 		}
 		return nil
 	})
 	return out, err
 }
 
-// AllProperties returns the properties that were set, and the defaults of a few others.
+// AllProperties returns the properties that were set or inherited, and the defaults of a few others.
 func (h *Host) AllProperties(ctx context.Context, root string, below bool) (out map[string]zfs.Properties, err error) {
 	err = h.do(ctx, "get", root, func() error {
 		out = map[string]zfs.Properties{}
@@ -51,9 +102,7 @@ func (h *Host) AllProperties(ctx context.Context, root string, below bool) (out 
 			for prop, value := range map[string]string{zfs.PropACLType: "off", "exec": "on", "compression": "off", zfs.PropATime: "on"} {
 				out[name][prop] = zfs.Property{Value: value, Source: zfs.SourceDefault}
 			}
-			for prop, value := range d.props {
-				out[name][prop] = zfs.Property{Value: value, Source: zfs.SourceLocal}
-			}
+			maps.Copy(out[name], h.properties(d))
 		}
 		_, err := h.get("get", root)
 		return err

@@ -98,16 +98,17 @@ func (h *Host) cloned(s *snapshot) bool {
 	return false
 }
 
-func (d *dataset) versions() []zfs.Version {
+func (h *Host) versions(d *dataset) []zfs.Version {
 	out := []zfs.Version{}
 	for _, m := range d.marks {
 		m.Dataset = d.name
 		out = append(out, m)
 	}
+	owner, _ := h.lookUp(d, zfs.PropOwner)
 	for _, s := range d.snaps {
 		out = append(out, zfs.Version{
 			Kind: zfs.KindSnapshot, Dataset: d.name, Name: s.name, GUID: s.guid, CreateTXG: s.txg,
-			Creation: s.creation, UserRefs: len(s.holds),
+			Creation: s.creation, UserRefs: len(s.holds), Owner: owner.Value,
 		})
 	}
 	slices.SortStableFunc(out, func(a, b zfs.Version) int { return cmp.Compare(a.CreateTXG, b.CreateTXG) })
@@ -119,7 +120,7 @@ func (h *Host) Versions(ctx context.Context, name string) (out []zfs.Version, er
 	err = h.do(ctx, "list", name, func() error {
 		d, err := h.get("list", name)
 		if err == nil {
-			out = d.versions()
+			out = h.versions(d)
 		}
 		return err
 	})
@@ -132,7 +133,7 @@ func (h *Host) VersionsBelow(ctx context.Context, root string) (map[string][]zfs
 	err := h.do(ctx, "list", root, func() error {
 		for name, d := range h.all {
 			if name == root || strings.HasPrefix(name, root+"/") {
-				out[name] = d.versions()
+				out[name] = h.versions(d)
 			}
 		}
 		return nil
@@ -150,7 +151,7 @@ func (h *Host) Named(ctx context.Context, names ...string) ([]zfs.Version, error
 			if d == nil {
 				continue
 			}
-			for _, v := range d.versions() {
+			for _, v := range h.versions(d) {
 				if v.Kind == zfs.KindSnapshot && v.FullName() == full {
 					out[i] = v
 				}
@@ -244,11 +245,14 @@ func (h *Host) Clone(ctx context.Context, from, name string, props map[string]st
 		if _, ok := h.all[name]; ok {
 			return fail("clone", name, zfs.ErrExists)
 		}
+		if _, err := h.get("clone", parentOf(name)); err != nil {
+			return err
+		}
 		d := h.newDataset(name, props)
 		d.origin, d.data = s, s.data
 		d.inheritKey(s.of)
 		d.split = s.of.split
-		h.all[name] = d
+		h.insert(d)
 		return nil
 	})
 }

@@ -135,7 +135,12 @@ func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, r io.Reader)
 	if req.Raw != (head.Fit != "") {
 		return fail("receive", req.Target, zfs.ErrStreamRefused)
 	}
-	if err := h.do(ctx, "receive", req.Target, func() error { return h.accept(ds, name, head) }); err != nil {
+	var target *dataset // it may be renamed while the stream arrives
+	err = h.do(ctx, "receive", req.Target, func() error {
+		target = h.all[ds]
+		return h.accept(ds, name, head)
+	})
+	if err != nil {
 		return err
 	}
 	got, cut := io.ReadAll(io.LimitReader(in, int64(head.Size-head.Offset)))
@@ -143,8 +148,25 @@ func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, r io.Reader)
 		cut = errors.Join(err, io.ErrUnexpectedEOF)
 	}
 	return h.do(context.WithoutCancel(ctx), "received", req.Target, func() error {
-		return h.finishReceive(ds, name, head, got, cut != nil, req)
+		now, err := h.nameAfterStream(target, ds)
+		if err != nil {
+			return err
+		}
+		return h.finishReceive(now, name, head, got, cut != nil, req)
 	})
+}
+
+// nameAfterStream returns the present name of the dataset that a stream was accepted for. target is nil for a new one.
+func (h *Host) nameAfterStream(target *dataset, ds string) (string, error) {
+	switch {
+	case target != nil && h.all[target.name] == target:
+		return target.name, nil
+	case target != nil || h.all[parentOf(ds)] == nil:
+		return "", fail("receive", ds, zfs.ErrNotExist)
+	case h.all[ds] != nil:
+		return "", fail("receive", ds, zfs.ErrExists)
+	}
+	return ds, nil
 }
 
 // accept checks that a stream matches the state of its target.
