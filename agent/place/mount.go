@@ -27,10 +27,27 @@ const (
 	waitPause = 100 * time.Millisecond
 )
 
+// mountLister is an Engine without paths whose mounts nest all the same. They are not in the kernel's table.
+type mountLister interface {
+	Mounts() []zfs.Mounted
+}
+
+// mountTable returns the function that lists the engine's mounts, or nil if they need no order.
+func (s *Store) mountTable() func() []zfs.Mounted {
+	if !s.cfg.NoPaths {
+		return s.turns.mounts
+	}
+	if engine, ok := s.cfg.Engine.(mountLister); ok {
+		return engine.Mounts
+	}
+	return nil
+}
+
 // await waits until blocker returns no dataset. state is the one that the dataset has yet to reach.
 func (s *Store) await(ctx context.Context, state string, blocker func([]zfs.Mounted) string) error {
-	for end := time.Now().Add(waitTime); !s.cfg.NoPaths; {
-		name := blocker(s.turns.mounts())
+	table := s.mountTable()
+	for end := time.Now().Add(waitTime); table != nil; {
+		name := blocker(table())
 		if name == "" {
 			break
 		}
@@ -240,7 +257,7 @@ func (s *Store) mountOnce(ctx context.Context, r Record) error {
 	dir, mounts := list[0].Mountpoint, zfs.Mounts()
 	above := s.enclosing(r.Place, dir)
 	for _, outer := range above {
-		if firstUnmounted([]Record{outer}, mounts) != "" {
+		if !s.cfg.NoPaths && firstUnmounted([]Record{outer}, mounts) != "" {
 			s.reseal(outer, Record{})
 			defer s.reseal(Record{}, outer)
 			defer removeEmpty(dir, outer.mountpoint())

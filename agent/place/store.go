@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tarn/internal/loop"
 	"tarn/zfs"
 )
 
@@ -95,8 +96,8 @@ type Config struct {
 // Store is the record of one host. It is safe for concurrent use. A nil Store has no places.
 type Store struct {
 	cfg        Config
-	change     sync.Mutex               // serializes claims and releases
-	replay     sync.Mutex               // serializes the mounts of Replay
+	change     loop.Turn                // serializes claims and releases
+	replay     loop.Turn                // serializes the mounts of Replay
 	all        atomic.Pointer[contents] // replaced, never modified
 	turns      turns
 	departures departures
@@ -109,7 +110,7 @@ type Store struct {
 func Open(cfg Config) (*Store, error) {
 	all, err := loadContents(cfg.Dir)
 	backedUp, unread := load[Record](filepath.Join(cfg.Dir, sourcesFile))
-	s := &Store{cfg: cfg}
+	s := &Store{cfg: cfg, change: loop.NewTurn(), replay: loop.NewTurn()}
 	s.all.Store(&all)
 	s.sources.Store(newSources(backedUp))
 	return s, errors.Join(err, unread)
