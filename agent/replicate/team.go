@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"tarn/internal/loop"
 )
 
 // stage is a member's position in the pause of a promotion.
@@ -49,7 +51,8 @@ type Team struct {
 // finals are the final snapshots of one call.
 type finals struct {
 	names []string
-	once  sync.Once
+	turn  loop.Turn // guards taken and err
+	taken bool
 	err   error
 }
 
@@ -154,19 +157,28 @@ func (t *Team) awaited(w *Worker, s stage) (changed <-chan struct{}, left time.D
 // snapshot takes a member's final snapshot in one call with the others. If that fails, each takes its own.
 func (t *Team) snapshot(ctx context.Context, w *Worker, name string) error {
 	t.mu.Lock()
-	t.finals = cmp.Or(t.finals, &finals{})
+	t.finals = cmp.Or(t.finals, &finals{turn: loop.NewTurn()})
 	batch := t.finals
 	batch.names = append(batch.names, name)
 	t.mu.Unlock()
 	t.meet(ctx, w, measured)
-	batch.once.Do(func() {
+	err := t.takeOnce(ctx, w, batch)
+	if err != nil && len(batch.names) > 1 {
+		return w.cfg.Engine.Snapshot(ctx, name)
+	}
+	return err
+}
+
+// takeOnce has the first caller take the snapshots of a batch. All callers get its result.
+func (t *Team) takeOnce(ctx context.Context, w *Worker, batch *finals) error {
+	batch.turn.Lock()
+	defer batch.turn.Unlock()
+	if !batch.taken {
+		batch.taken = true
 		t.mu.Lock()
 		t.finals = nil
 		t.mu.Unlock()
 		batch.err = w.cfg.Engine.Snapshot(ctx, batch.names...)
-	})
-	if batch.err != nil && len(batch.names) > 1 {
-		return w.cfg.Engine.Snapshot(ctx, name)
 	}
 	return batch.err
 }
