@@ -19,12 +19,17 @@ type users struct {
 	processes *zfs.Users
 }
 
+// userLister is an engine whose filesystems the kernel does not know, so that it lists their users itself.
+type userLister interface {
+	Users(ctx context.Context, mountpoint string) ([]string, error)
+}
+
 // of lists the processes and NFS clients that would keep a share busy even after it is unexported. It
 // omits servers that close their files on unexport. If the agent itself exports through the kernel's
 // server, it lists that server's clients only once the export is withdrawn.
 func (u users) of(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error) {
 	list, err := u.local(ctx, mountpoint)
-	if u.cfg.Export.Server == exportKernel && !withdrawn {
+	if _, own := u.cfg.Engine.(userLister); own || u.cfg.Export.Server == exportKernel && !withdrawn {
 		return list, err
 	}
 	clients, unread := u.kernelClients(ctx, mountpoint)
@@ -50,6 +55,9 @@ func (u users) kernelClients(ctx context.Context, mountpoint string) ([]string, 
 }
 
 func (u users) openOn(ctx context.Context, mountpoint string) ([]string, error) {
+	if engine, ok := u.cfg.Engine.(userLister); ok {
+		return engine.Users(ctx, mountpoint)
+	}
 	if u.cfg.Helper.Socket == "" {
 		return u.processes.Of(ctx, mountpoint)
 	}

@@ -89,6 +89,18 @@ func (h *Host) mountedInside(top *dataset) (list []*dataset) {
 
 func (h *Host) inUse(d *dataset) bool { return d.mounted && h.Busy[d.name] }
 
+// Users names a program if the filesystem at a mountpoint is Busy. It runs no hooks.
+func (h *Host) Users(_ context.Context, mountpoint string) ([]string, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, d := range h.all {
+		if h.inUse(d) && h.mountpoint(d) == mountpoint {
+			return []string{"a program"}, nil
+		}
+	}
+	return nil, nil
+}
+
 // Fence does what zfs.Fence does with the kernel's ZFS, without running the hooks: it sets readonly=on, and unmounts
 // the filesystem and those below it. One with zfs.PropSpared stays, unless it is mounted inside the filesystem.
 func (h *Host) Fence(name string) {
