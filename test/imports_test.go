@@ -57,7 +57,7 @@ var arrows = map[string][]string{
 	"internal/condition":    {"internal/display", "internal/extraspec", "proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
-	"agent": {"agent/adoption", "agent/divergent", "agent/inventory", "agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/mirror", "agent/naming", "agent/properties", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
+	"agent": {"agent/adoption", "agent/divergent", "agent/inventory", "agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/mirror", "agent/naming", "agent/netns", "agent/properties", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
