@@ -451,6 +451,34 @@ func TestAnotherMachineWaits(t *testing.T) {
 	wantOK(register("second", "b"))
 }
 
+// Otherwise it would be back at the very moment at which its shares may fail over.
+func TestHostThatKeepsCrashingIsLetInLater(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	h := apitest.HostRecord(uuid.NewString(), "one", "az1")
+	agent, wait := s.agentOf(h.GetId()), reconcile.DefaultPolicy().LeaseWait
+	register := func(boot string) error {
+		h.SessionId, h.Machine = boot, boot
+		return second(agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: h}))
+	}
+	crashed := func(silence time.Duration) {
+		s.Leases.Lead(time.Now().Add(-2 * wait))
+		s.Soft.Lead(time.Now().Add(-2 * wait))
+		for _, boot := range []string{"first", "second", "third"} {
+			s.Soft.Report(&tarnv1.ReportRequest{HostId: h.GetId(), SessionId: boot, Sequence: 1}, time.Now().Add(-silence))
+		}
+	}
+	if err := register("third"); err != nil {
+		t.Fatal(err)
+	}
+	crashed(wait)
+	wantCode(t, register("fourth"), connect.CodeFailedPrecondition)
+	crashed(wait + s.Soft.TTL())
+	if err := register("fourth"); err != nil {
+		t.Error(err)
+	}
+}
+
 // Later leaders have to know how long to wait for a lease before it is granted. Clusters
 // with older nodes never say so, and are served as ever.
 func TestNoLeaseBeforeTheLogSaysHowLongToWait(t *testing.T) {

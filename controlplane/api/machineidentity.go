@@ -32,7 +32,11 @@ func (s *agentService) admitMachine(h *tarnv1.Host) (taken func(error), err erro
 	}
 	now, wait := time.Now(), s.Policy.Wait(v)
 	seen, heard := s.Soft.Host(h.GetId())
-	heard = heard && seen.SessionID == stored.GetSessionId() && now.Sub(seen.At) < wait || s.holdsPledges(v, h.GetId(), now)
+	silence := wait
+	if seen.KeepsCrashing() { // a failover may begin after wait, and needs a moment in which the host is still out
+		silence += s.Soft.TTL()
+	}
+	heard = heard && seen.SessionID == stored.GetSessionId() && now.Sub(seen.At) < silence || s.holdsPledges(v, h.GetId(), now)
 	settle, ok := s.Leases.Pass(h.GetId(), h.GetSessionId(), wait, now)
 	if ok && !heard {
 		s.Logger.Warn("a host's identity passes to another machine, or this one has been rebooted", "host", h.GetName(), "session", h.GetSessionId())
@@ -44,7 +48,7 @@ func (s *agentService) admitMachine(h *tarnv1.Host) (taken func(error), err erro
 	s.Logger.Warn("two machines claim one host's identity, or one was rebooted a moment ago", "host", h.GetName(), "refused_session", h.GetSessionId())
 	return nil, gate.Refused(cause.Busy, "host.machine",
 		"another machine is registered as host %s, and may have been at work less than %s ago. After a reboot this passes by itself; a clone needs an identity and a data directory of its own: tarn operator token create agent",
-		stored.GetName(), wait)
+		stored.GetName(), silence)
 }
 
 // holdsPledges reports whether a copy has pledged to a host, and the pledge has not ended.

@@ -26,3 +26,27 @@ func (s *Snapshot) Arriving(hostID string, wait time.Duration) bool {
 	seen := s.Hosts[hostID]
 	return known && (seen == nil || !seen.At.After(first.at)) && s.Now.Sub(first.at) < wait+2*s.TTL
 }
+
+const (
+	// steadyRun is how long an agent has to report without a gap until the crashes before it are forgotten.
+	steadyRun = 5 * time.Minute
+	// crashLoop is more short runs than an upgrade and a reboot cause under a new leader.
+	crashLoop = 3
+)
+
+// shortRunsBefore returns HostSeen.shortRuns for the report that follows h, which may be nil.
+func (h *HostSeen) shortRunsBefore(session string) int {
+	switch {
+	case h == nil || h.At.Sub(h.BackAt) >= steadyRun:
+		return 0
+	case h.SessionID == session:
+		return h.shortRuns
+	}
+	return h.shortRuns + 1
+}
+
+// KeepsCrashing reports whether a silent host has several times in a row started, reported, and fallen silent soon
+// after. Its next start is then no reason to wait for it. h may be nil.
+func (h *HostSeen) KeepsCrashing() bool {
+	return h != nil && h.At.Sub(h.BackAt) < steadyRun && h.shortRuns+1 >= crashLoop
+}

@@ -27,3 +27,14 @@ func (s *State) Contact(r *tarnv1.Replica) Contact {
 	}
 	return c
 }
+
+// TTL returns how long a host may be silent before it counts as missed.
+func (s *State) TTL() time.Duration { return s.cfg.TTL }
+
+// Host returns the last report of a host.
+func (s *State) Host(hostID string) (*HostSeen, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h, ok := s.hosts[hostID]
+	return h, ok
+}

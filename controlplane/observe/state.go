@@ -106,6 +106,8 @@ type HostSeen struct {
 	gap bool
 	// abridges means that the host has left unchanged replicas out of a report.
 	abridges bool
+	// shortRuns counts the agent processes that, one after the other and just before this one, reported only briefly.
+	shortRuns int
 }
 
 // ReplicaSeen is the last report on a replica. Treat it as immutable.
@@ -198,6 +200,7 @@ func (s *State) Report(req *tarnv1.ReportRequest, now time.Time) (wantFull bool)
 	// Answers are valid even in a report that arrives out of order.
 	s.deliverAnswers(req.GetHostId(), req.GetAnswers())
 	old := s.hosts[req.GetHostId()]
+	shortRuns := old.shortRunsBefore(req.GetSessionId())
 	if old != nil && old.SessionID != req.GetSessionId() {
 		s.markStale(req.GetHostId())
 		old = nil
@@ -209,6 +212,7 @@ func (s *State) Report(req *tarnv1.ReportRequest, now time.Time) (wantFull bool)
 		delete(s.arrivals, req.GetHostId())
 	}
 	host := newHostSeen(old, req, now)
+	host.shortRuns = shortRuns
 	if host.BackAt = now; old != nil && now.Sub(old.At) <= s.cfg.TTL && len(host.LostPools) >= len(old.LostPools) {
 		host.BackAt = old.BackAt
 	}
@@ -365,14 +369,6 @@ func (s *State) Forget(opID string) {
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.began, func(m moment, _ time.Time) bool { return m.op == opID })
 	delete(s.stonith, opID)
-}
-
-// Host returns the last report of a host.
-func (s *State) Host(hostID string) (*HostSeen, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	h, ok := s.hosts[hostID]
-	return h, ok
 }
 
 // Unreachable records that a host did not answer a probe that began at asked. It returns false

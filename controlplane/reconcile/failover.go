@@ -61,7 +61,7 @@ func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 		return failoverChoice{}
 	case r.ownerPoolStaysLost(s):
 		return r.chooseAfterPoolLoss(s, owner)
-	case !r.silent(owner.GetHostId()) || r.arriving(owner) || r.copiesHearOwner(s):
+	case !r.silent(owner.GetHostId()) || r.worthWaitingFor(owner) || r.copiesHearOwner(s):
 		return failoverChoice{}
 	}
 	return r.chooseAfterHostLoss(s)
@@ -70,6 +70,11 @@ func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 // arriving reports whether the host of a replica has just started, and asks to be let in.
 func (r *round) arriving(rep *tarnv1.Replica) bool {
 	return r.obs.Arriving(rep.GetHostId(), r.policy.Wait(r.view))
+}
+
+// worthWaitingFor reports whether the host of a replica asks to be let in, and can be expected to stay.
+func (r *round) worthWaitingFor(rep *tarnv1.Replica) bool {
+	return r.arriving(rep) && !r.obs.Hosts[rep.GetHostId()].KeepsCrashing()
 }
 
 // chooseAfterHostLoss is chooseFailover for an owner whose host is silent.

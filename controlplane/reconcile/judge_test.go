@@ -121,6 +121,38 @@ func TestOwnerThatAsksToBeLetIn(t *testing.T) {
 	w.after(0, "a B")
 }
 
+// crashAndBoot lets a host fall silent, ask to be let in, and report again a little after its lease has ended.
+func (w *world) crashAndBoot(name string) {
+	h := w.hosts[name]
+	h.cut, h.session, h.seq = true, h.session+"+", 0
+	w.run(8 * time.Second)
+	w.soft.Arrives(name, h.session, w.now)
+	w.run(15 * time.Second)
+	h.cut = false
+}
+
+func TestOwnerThatCrashesAfterEachBootLosesItsShares(t *testing.T) {
+	w := standbyWorld(t, "b")
+	w.run(5 * time.Minute)
+	for range 3 {
+		w.crashAndBoot("a")
+		w.after(2*time.Second, "A b")
+	}
+	w.crashAndBoot("a")
+	w.after(10*time.Second, "a B")
+}
+
+func TestSteadyRunMakesUpForCrashes(t *testing.T) {
+	w := standbyWorld(t, "b")
+	for range 2 {
+		w.run(6 * time.Minute)
+		for range 3 {
+			w.crashAndBoot("a")
+			w.after(2*time.Second, "A b")
+		}
+	}
+}
+
 func TestCloneHoldsUpNoFailover(t *testing.T) {
 	w := standbyWorld(t, "b")
 	for i := range 25 {
