@@ -203,13 +203,24 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 	return plan, err
 }
 
-const givenUpWarning = "Their other replicas are given up: make sure that the hosts which are down stay off. One that is only cut off may still serve them."
+// formerHostsWarning says what the hosts do that had the shares before a recovery.
+const formerHostsWarning = `The hosts that had these shares have to stay off, reach the cluster, or be wiped:
+  one that is only cut off may still serve them, and answer at the service addresses that the new host gets
+  one that boots and reaches no node serves each share that has no service address and never had a copy on another host at home, and takes writes there; off-site and local copies do not count
+  it stops for good as soon as a node answers it`
+
+const givenUpQuestion = "Their other replicas are given up. Go on only if you have made sure that the hosts which are down are off."
+
+// hasFormerHosts reports whether a recovered share takes the place of one that a silent host may still have.
+func hasFormerHosts(s *tarnv1.RecoveredShare) bool {
+	return len(s.GetRecorded()) == 0 && (len(s.GetGivenUp()) > 0 || s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_FOUND)
+}
 
 // begin asks for confirmation, hands the trees over if root runs the command on their new host, and starts the recovery.
 func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {
 	question := "Nothing is overwritten."
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetGivenUp()) > 0 }) {
-		question = givenUpWarning
+		question = givenUpQuestion
 	}
 	if err := a.Confirm(ctx, c.Yes, "%s", question); err != nil {
 		return nil, err
@@ -254,6 +265,9 @@ func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.R
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetRecorded()) == 0 }) {
 		fmt.Fprintln(w, "No recovered state is pruned for 30 days. A recovery from an off-site host withdraws all orders that wait there.")
 	}
+	if slices.ContainsFunc(plan.GetShares(), hasFormerHosts) {
+		fmt.Fprintln(w, formerHostsWarning)
+	}
 }
 
 func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
@@ -278,7 +292,7 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 		fmt.Fprintf(w, "  unless you are root on that host, first run there: tarn allow-dataset -r %s %s\n", shellWord(s.GetDataset()), shellWord(treePath(s)))
 	}
 	if len(s.GetGivenUp()) > 0 {
-		fmt.Fprintf(w, "  its replicas on %s count as lost, and are never served again\n", strings.Join(s.GetGivenUp(), ", "))
+		fmt.Fprintf(w, "  its replicas on %s count as lost\n", strings.Join(s.GetGivenUp(), ", "))
 	}
 	if s.GetObstacle() != "" {
 		fmt.Fprintf(w, "  it cannot come back now: %s\n", command.Printable(s.GetObstacle()))

@@ -30,10 +30,11 @@ func (c *offsiteRecover) recoverNewest(ctx context.Context, a *app, to string) e
 	for _, s := range plan.GetShares() {
 		fmt.Fprintf(a.stderr, "%q comes back to %s\n", s.GetName(), to)
 	}
+	fmt.Fprintln(a.stderr, formerHostsWarning)
 	if c.DryRun {
 		return nil
 	}
-	if err := a.Confirm(ctx, c.Yes, givenUpWarning); err != nil {
+	if err := a.Confirm(ctx, c.Yes, givenUpQuestion); err != nil {
 		return err
 	}
 	for _, from := range lost {
