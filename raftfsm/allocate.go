@@ -18,7 +18,7 @@ import (
 )
 
 // An address is in use while a share or a replica record contains it; there is no separate allocation
-// table. A pool address that a share has released stays reserved until the share's host has dropped
+// table. An address that a share has released stays reserved until the share's host has dropped
 // it: in mode l3 nothing else would keep two hosts from announcing it.
 
 func addressPoolOf(s *tarnv1.Share) string { return s.GetServiceAddress().GetPoolId() }
@@ -78,6 +78,12 @@ func (tx *txn) connectReplica(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.
 	}
 	used := tx.s.usedIn(sub.GetId())
 	used[share.GetServiceAddress().GetAddress()] = true // a new share is not stored yet
+	for a := range tx.s.reservedAgainst(share) {
+		used[a] = true
+	}
+	for _, a := range share.GetFormerAddresses() {
+		used[a] = true
+	}
 	address, ok := subnetSpace(sub).free(used)
 	if !ok {
 		return refuse(ResourceExhausted, "share_network", "subnet %s has no free address for a share server", sub.GetCidr())
@@ -118,7 +124,7 @@ func (tx *txn) readdress(old, next *tarnv1.Share) *Error {
 	if err := tx.address(next, Subnet(n, subnetOf(owner))); err != nil {
 		return err
 	}
-	if had := old.GetServiceAddress(); had != nil && n == nil {
+	if had := old.GetServiceAddress(); had != nil && (n == nil || tx.s.minVersion >= Version13) {
 		next.FormerAddresses = slices.DeleteFunc(append(next.FormerAddresses, had.GetAddress()),
 			func(a string) bool { return a == next.GetServiceAddress().GetAddress() })
 	}
@@ -136,20 +142,22 @@ func (tx *txn) freeFormerAddresses(r *tarnv1.Replica) {
 	}
 }
 
-// reservedAgainst returns the addresses that other shares have released but still reserve, each mapped
-// to the id of that share.
+// reservedAgainst returns the addresses that other shares of the same network have released but still
+// reserve, each mapped to the id of that share.
 func (s *state) reservedAgainst(share *tarnv1.Share) map[string]string {
 	reserved := map[string]string{}
 	for other := range s.shares.from(shareReleasing, &tarnv1.Share{}, func(*tarnv1.Share) bool { return true }) {
-		if other.GetId() != share.GetId() && share.GetShareNetworkId() == "" {
+		if other.GetId() != share.GetId() && other.GetShareNetworkId() == share.GetShareNetworkId() {
 			for _, a := range other.GetFormerAddresses() {
 				reserved[a] = other.GetId()
 			}
 		}
 	}
 	for o := range s.removals.all() {
-		if o.GetServiceAddress() != "" && share.GetShareNetworkId() == "" {
-			reserved[o.GetServiceAddress()] = o.GetShareId()
+		if o.GetShareNetworkId() == share.GetShareNetworkId() {
+			for _, a := range reservedBy(o) {
+				reserved[a] = o.GetShareId()
+			}
 		}
 	}
 	return reserved

@@ -55,14 +55,45 @@ func (tx *txn) orderRemoval(r *tarnv1.Replica) {
 		tx.s.removals.len() >= maxRemovals {
 		return
 	}
-	address := ""
-	if f := s.GetFencing(); f.GetPledging() != nil && f.GetOwnerReplicaId() == r.GetId() && s.GetShareNetworkId() == "" {
-		address = s.GetServiceAddress().GetAddress()
-	}
-	tx.putRemoval(&tarnv1.PurgeOrder{
-		ServiceAddress: address, HostId: r.GetHostId(), Pool: r.GetPool(), ShareId: r.GetShareId(), ReplicaId: r.GetId(), Epoch: s.GetFencing().GetEpoch(),
+	order := &tarnv1.PurgeOrder{
+		HostId: r.GetHostId(), Pool: r.GetPool(), ShareId: r.GetShareId(), ReplicaId: r.GetId(), Epoch: s.GetFencing().GetEpoch(),
 		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: "deleted by force", KeepUnsent: true, Dataset: r.GetDataset(), Source: IsSource(s, r),
-	})
+	}
+	if s.GetFencing().GetOwnerReplicaId() == r.GetId() {
+		tx.reserveAddresses(order, s)
+	}
+	tx.putRemoval(order)
+}
+
+// reserveAddresses adds to the order for a share's owner the addresses at which its host can answer without the leader.
+func (tx *txn) reserveAddresses(o *tarnv1.PurgeOrder, s *tarnv1.Share) {
+	pledges := s.GetFencing().GetPledging() != nil
+	switch {
+	case tx.s.minVersion >= Version13 && (pledges || MayStand(s)):
+		o.ServiceAddress, o.FormerAddresses, o.ShareNetworkId = s.GetServiceAddress().GetAddress(), s.GetFormerAddresses(), s.GetShareNetworkId()
+	case pledges && s.GetShareNetworkId() == "":
+		o.ServiceAddress = s.GetServiceAddress().GetAddress()
+	}
+}
+
+// reservedBy returns the addresses that an order keeps reserved.
+func reservedBy(o *tarnv1.PurgeOrder) []string {
+	if o.GetServiceAddress() == "" {
+		return o.GetFormerAddresses()
+	}
+	return append([]string{o.GetServiceAddress()}, o.GetFormerAddresses()...)
+}
+
+// checkNoAddressOn refuses to forget a host whose orders keep an address reserved.
+func (tx *txn) checkNoAddressOn(h *tarnv1.Host) *Error {
+	for o := range tx.s.RemovalsOn(h.GetId()) {
+		if addresses := reservedBy(o); len(addresses) > 0 && tx.s.minVersion >= Version13 {
+			return refuseFor(cause.NeedsConsent, "id",
+				"host %s may still answer at %s, the address of a share that was deleted by force; let it reach the cluster, or attest that it is off",
+				h.GetName(), addresses[0])
+		}
+	}
+	return nil
 }
 
 // purgeUnknown orders a host to destroy the data of a replica that is not in the state. A repeated
@@ -99,6 +130,9 @@ func (tx *txn) purgeUnknown(c *raftv1.PurgeUnknownReplica) (*tarnv1.PurgeOrder, 
 	order := &tarnv1.PurgeOrder{
 		HostId: host.GetId(), Pool: asked.GetPool(), ShareId: asked.GetShareId(), ReplicaId: asked.GetReplicaId(), Epoch: asked.GetEpoch(),
 		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: asked.GetReason(), Dataset: asked.GetDataset(),
+	}
+	if tx.s.minVersion >= Version13 {
+		order.ServiceAddress, order.FormerAddresses, order.ShareNetworkId = old.GetServiceAddress(), old.GetFormerAddresses(), old.GetShareNetworkId()
 	}
 	tx.putRemoval(order)
 	return order, nil

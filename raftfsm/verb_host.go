@@ -229,6 +229,11 @@ func (tx *txn) removeHost(c *raftv1.RemoveHost) *Error {
 	if r, used := first(tx.s.ReplicasOnHost(h.GetId())); used {
 		return refuseFor(cause.HasReplicas, "id", "host %s holds replicas, %s for one; drain it first", h.GetName(), r.GetId())
 	}
+	if !c.GetAttested() {
+		if err := tx.checkNoAddressOn(h); err != nil {
+			return err
+		}
+	}
 	for _, o := range slices.Collect(tx.s.RemovalsOn(h.GetId())) {
 		tx.dropRemoval(o)
 	}

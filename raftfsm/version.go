@@ -67,6 +67,9 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
+	if cmd.GetRemoveHost().GetAttested() {
+		return Version13
+	}
 	if c := cmd.GetSetHostEvacuated(); cmd.GetDeleteReplica().GetAutomatic() || c.GetEnds() || c.GetExpectedRevision() != 0 ||
 		cmd.GetPutUser().GetUser().GetFormerTokenEndsAt() != nil ||
 		slices.ContainsFunc(cmd.GetTransitions().GetShares(), func(t *raftv1.ShareTransition) bool { return t.GetPledging() != nil }) {

@@ -378,6 +378,21 @@ func TestDrainSaysWhatItWaitsFor(t *testing.T) {
 	}
 }
 
+func TestHostThatReportsIsNotAttestedToBeOff(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	op, id := s.Operator(), s.AddHost("one", "az1")
+	req := &tarnv1.RemoveLostHostRequest{Id: "one", AttestHostIsDown: true}
+	wantCode(t, second(op.Hosts.RemoveLostHost(t.Context(), req)), connect.CodeInvalidArgument)
+	req.Reason = "its plug is pulled"
+	s.Soft.Report(&tarnv1.ReportRequest{HostId: id, SessionId: "first", Sequence: 1}, time.Now())
+	wantCode(t, second(op.Hosts.RemoveLostHost(t.Context(), req)), connect.CodeFailedPrecondition)
+	s.Soft.Report(&tarnv1.ReportRequest{HostId: id, SessionId: "first", Sequence: 2}, time.Now().Add(-time.Hour))
+	if _, err := op.Hosts.RemoveLostHost(t.Context(), req); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestPlacementIsTriedElsewhereWhenOvertaken(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)

@@ -21,7 +21,7 @@ import (
 func destructiveMethods() []string {
 	return []string{
 		"DeleteShare", "DeleteReplica", "DeleteSnapshot", "DeleteShareType", "PurgeDivergentCopy", "PurgeUnknownReplica", "ResetShareStatus", "ResetReplicaStatus",
-		"ResetReplicaState", "ResetSnapshotStatus", "ResetQuota", "PromoteReplica", "RemoveHost", "RemoveRaftServer", "TakeOver", "RemoveProjectAccess",
+		"ResetReplicaState", "ResetSnapshotStatus", "ResetQuota", "PromoteReplica", "RemoveHost", "RemoveLostHost", "RemoveRaftServer", "TakeOver", "RemoveProjectAccess",
 		"DeleteAddressPool", "DeleteShareNetwork", "DeleteShareServer", "RemoveSubnet",
 		"UnmanageShare", "UnmanageReplica", "UnmanageSnapshot", "ShrinkShare", "CreateJoinToken", "DenyAccess", "CreateUser", "RevokeUser",
 		"DismissUnknownReplica", "RenewUser", "RevokeJoinToken", "DeleteLock", "DeleteReceiver", "SoftDeleteShare", "RevertShare",

@@ -16,6 +16,7 @@ import (
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
 	"tarn/controlplane/workflow"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	"tarn/internal/nearest"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -207,12 +208,21 @@ func (s *hosts) setState(ctx context.Context, ref string, verb *raftv1.SetHostAd
 
 // RemoveHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) RemoveHost(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
+	return s.RemoveLostHost(ctx, &tarnv1.RemoveLostHostRequest{Id: req.GetId()})
+}
+
+// RemoveLostHost implements tarnv1connect.HostServiceHandler.
+func (s *hosts) RemoveLostHost(ctx context.Context, req *tarnv1.RemoveLostHostRequest) (*tarnv1.Empty, error) {
 	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		h, err := hostByRef(v, req.GetId())
 		if err != nil {
 			return nil, err
 		}
-		return &raftv1.Command{Verb: &raftv1.Command_RemoveHost{RemoveHost: &raftv1.RemoveHost{Id: h.GetId()}}}, nil
+		attested := req.GetAttestHostIsDown()
+		if seen, heard := s.Soft.Host(h.GetId()); attested && heard && time.Since(seen.At) <= s.Soft.TTL() {
+			return nil, gate.Refused(cause.Conflict, "attest_host_is_down", "host %s has reported a moment ago, so it may not be off", h.GetName())
+		}
+		return &raftv1.Command{Verb: &raftv1.Command_RemoveHost{RemoveHost: &raftv1.RemoveHost{Id: h.GetId(), Attested: attested}}}, nil
 	}))
 }
 

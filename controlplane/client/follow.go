@@ -255,7 +255,8 @@ func isDeletion(req connect.AnyRequest) bool {
 	if !ok || method.Output().FullName() != (&tarnv1.Empty{}).ProtoReflect().Descriptor().FullName() {
 		return false
 	}
-	return strings.HasPrefix(string(method.Name()), "Delete") || method.Name() == "DenyAccess" || method.Name() == "RemoveHost"
+	return strings.HasPrefix(string(method.Name()), "Delete") || method.Name() == "DenyAccess" || method.Name() == "RemoveHost" ||
+		method.Name() == "RemoveLostHost"
 }
 
 // repeatable reports whether a retry could succeed after err. Idempotency keys make it safe to retry a

@@ -163,6 +163,7 @@ func clusterRows() []row {
 		{clusterAction("host:drain"), tarnv1connect.HostServiceRebalanceProcedure, 0},
 		{clusterAction("host:list"), tarnv1connect.HostServiceListZonesProcedure, 0},
 		{clusterAction("host:remove"), tarnv1connect.HostServiceRemoveHostProcedure, 0},
+		{clusterAction("host:remove"), tarnv1connect.HostServiceRemoveLostHostProcedure, 0},
 		{clusterAction("pool:list"), tarnv1connect.HostServiceListPoolsProcedure, 0},
 		{projectAction("availability_zone:list", byAll), tarnv1connect.HostServiceListAvailabilityZonesProcedure, 0},
 		{clusterAction("share:manage"), tarnv1connect.ShareServiceManageShareProcedure, 0},

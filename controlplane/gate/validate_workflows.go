@@ -14,6 +14,12 @@ func addWorkflowRules(r rules) {
 		c.name("id", m.GetId())
 		c.name("by", m.GetBy())
 	})
+	on(r, func(c *checker, m *tarnv1.RemoveLostHostRequest) {
+		c.name("id", m.GetId())
+		if m.GetAttestHostIsDown() {
+			c.required("reason", m.GetReason())
+		}
+	})
 	on(r, (*checker).moves)
 	on(r, (*checker).replication)
 	on(r, func(c *checker, m *tarnv1.GetPromotionRequest) {

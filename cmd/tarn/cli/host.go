@@ -12,6 +12,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -250,6 +251,8 @@ func drainProgress(h *tarnv1.Host, total int32) progress {
 type hostRemove struct {
 	hostArg
 	command.YesFlag
+	AttestHostIsDown bool   `help:"Attest that you have made sure that the host is off, to free the service addresses that it may still have. This is recorded in the audit log."`
+	Reason           string `help:"With --attest-host-is-down: how you have made sure." placeholder:"WHY"`
 }
 
 // warnOfForgotten warns if the host has orphans or divergent copies. They may be the only copies of their data, and tarn
@@ -282,7 +285,25 @@ func (a *app) warnOfForgotten(ctx context.Context, id, name string) (warned bool
 	return true, nil
 }
 
+// remove removes a host without replicas. It attests only if the cluster asks for that, which an older one never does.
+func (c *hostRemove) remove(ctx context.Context, api *client.Client, id string) error {
+	_, err := api.Hosts.RemoveHost(ctx, &tarnv1.GetRequest{Id: id})
+	refusal, _ := client.Detail[*tarnv1.Refusal](err)
+	switch needed := refusal.GetReason() == cause.NeedsConsent; {
+	case needed && c.AttestHostIsDown:
+		_, err = api.Hosts.RemoveLostHost(ctx, &tarnv1.RemoveLostHostRequest{Id: id, AttestHostIsDown: true, Reason: c.Reason})
+	case needed:
+		return fail(exitRefused, "%w", err).next("switch it off, then `tarn host remove %s --attest-host-is-down --reason WHY`", c.Host)
+	case connect.CodeOf(err) == connect.CodeFailedPrecondition:
+		return fail(exitRefused, "%w", err).next("`tarn host drain %s --wait` moves its replicas", c.Host)
+	}
+	return err
+}
+
 func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error {
+	if c.AttestHostIsDown && c.Reason == "" {
+		return usage("--attest-host-is-down needs --reason").next("say with --reason WHY how you have made sure")
+	}
 	id, err := a.hostID(ctx, c.Host)
 	if err != nil {
 		return err
@@ -297,11 +318,7 @@ func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err := c.deleteLostReplicas(ctx, a, id); err != nil {
 		return err
 	}
-	_, err = api.Hosts.RemoveHost(ctx, &tarnv1.GetRequest{Id: id})
-	if connect.CodeOf(err) == connect.CodeFailedPrecondition {
-		return fail(exitRefused, "%w", err).next("`tarn host drain %s --wait` moves its replicas", c.Host)
-	}
-	if err != nil {
+	if err := c.remove(ctx, api, id); err != nil {
 		return err
 	}
 	a.PrintResult(id, "host %s removed", c.Host)

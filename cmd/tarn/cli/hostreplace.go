@@ -53,7 +53,8 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	if err := a.removeNodeOf(ctx, r.Old, true); err != nil {
 		return err
 	}
-	return (&hostRemove{hostArg{r.Old.GetName()}, c.YesFlag}).Run(ctx, a, api)
+	removal := hostRemove{hostArg: hostArg{r.Old.GetName()}, YesFlag: c.YesFlag, AttestHostIsDown: c.AttestHostIsDown, Reason: c.reason()}
+	return removal.Run(ctx, a, api)
 }
 
 // begin prints the plan, asks for confirmation, and fails the old host's shares over if it is silent. lost is true if

@@ -961,6 +961,69 @@ func (x *ReplaceHostRequest) GetReason() string {
 	return ""
 }
 
+type RemoveLostHostRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id or name of the host.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The caller has made sure that the host is off. It is refused while the host reports.
+	AttestHostIsDown bool `protobuf:"varint,2,opt,name=attest_host_is_down,json=attestHostIsDown,proto3" json:"attest_host_is_down,omitempty"`
+	// How the caller has made sure, for the audit log. Required with attest_host_is_down.
+	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveLostHostRequest) Reset() {
+	*x = RemoveLostHostRequest{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveLostHostRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveLostHostRequest) ProtoMessage() {}
+
+func (x *RemoveLostHostRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveLostHostRequest.ProtoReflect.Descriptor instead.
+func (*RemoveLostHostRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RemoveLostHostRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RemoveLostHostRequest) GetAttestHostIsDown() bool {
+	if x != nil {
+		return x.AttestHostIsDown
+	}
+	return false
+}
+
+func (x *RemoveLostHostRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type ListPoolsRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Consistency Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
@@ -975,7 +1038,7 @@ type ListPoolsRequest struct {
 
 func (x *ListPoolsRequest) Reset() {
 	*x = ListPoolsRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[10]
+	mi := &file_tarn_v1_operator_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -987,7 +1050,7 @@ func (x *ListPoolsRequest) String() string {
 func (*ListPoolsRequest) ProtoMessage() {}
 
 func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[10]
+	mi := &file_tarn_v1_operator_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1000,7 +1063,7 @@ func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsRequest.ProtoReflect.Descriptor instead.
 func (*ListPoolsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListPoolsRequest) GetConsistency() Consistency {
@@ -1042,7 +1105,7 @@ type ListPoolsResponse struct {
 
 func (x *ListPoolsResponse) Reset() {
 	*x = ListPoolsResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[11]
+	mi := &file_tarn_v1_operator_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1054,7 +1117,7 @@ func (x *ListPoolsResponse) String() string {
 func (*ListPoolsResponse) ProtoMessage() {}
 
 func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[11]
+	mi := &file_tarn_v1_operator_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1067,7 +1130,7 @@ func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsResponse.ProtoReflect.Descriptor instead.
 func (*ListPoolsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListPoolsResponse) GetPools() []*PoolView {
@@ -1098,7 +1161,7 @@ type PoolView struct {
 
 func (x *PoolView) Reset() {
 	*x = PoolView{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[12]
+	mi := &file_tarn_v1_operator_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1173,7 @@ func (x *PoolView) String() string {
 func (*PoolView) ProtoMessage() {}
 
 func (x *PoolView) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[12]
+	mi := &file_tarn_v1_operator_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1186,7 @@ func (x *PoolView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolView.ProtoReflect.Descriptor instead.
 func (*PoolView) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PoolView) GetPool() *Pool {
@@ -1177,7 +1240,7 @@ type ListAvailabilityZonesRequest struct {
 
 func (x *ListAvailabilityZonesRequest) Reset() {
 	*x = ListAvailabilityZonesRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[13]
+	mi := &file_tarn_v1_operator_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1189,7 +1252,7 @@ func (x *ListAvailabilityZonesRequest) String() string {
 func (*ListAvailabilityZonesRequest) ProtoMessage() {}
 
 func (x *ListAvailabilityZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[13]
+	mi := &file_tarn_v1_operator_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1202,7 +1265,7 @@ func (x *ListAvailabilityZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAvailabilityZonesRequest.ProtoReflect.Descriptor instead.
 func (*ListAvailabilityZonesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListAvailabilityZonesRequest) GetConsistency() Consistency {
@@ -1221,7 +1284,7 @@ type ListAvailabilityZonesResponse struct {
 
 func (x *ListAvailabilityZonesResponse) Reset() {
 	*x = ListAvailabilityZonesResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[14]
+	mi := &file_tarn_v1_operator_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1233,7 +1296,7 @@ func (x *ListAvailabilityZonesResponse) String() string {
 func (*ListAvailabilityZonesResponse) ProtoMessage() {}
 
 func (x *ListAvailabilityZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[14]
+	mi := &file_tarn_v1_operator_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1246,7 +1309,7 @@ func (x *ListAvailabilityZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAvailabilityZonesResponse.ProtoReflect.Descriptor instead.
 func (*ListAvailabilityZonesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListAvailabilityZonesResponse) GetAvailabilityZones() []*AvailabilityZone {
@@ -1265,7 +1328,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[15]
+	mi := &file_tarn_v1_operator_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1340,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[15]
+	mi := &file_tarn_v1_operator_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1353,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetStatusRequest) GetConsistency() Consistency {
@@ -1366,7 +1429,7 @@ type ClusterStatus struct {
 
 func (x *ClusterStatus) Reset() {
 	*x = ClusterStatus{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[16]
+	mi := &file_tarn_v1_operator_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1441,7 @@ func (x *ClusterStatus) String() string {
 func (*ClusterStatus) ProtoMessage() {}
 
 func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[16]
+	mi := &file_tarn_v1_operator_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1454,7 @@ func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatus.ProtoReflect.Descriptor instead.
 func (*ClusterStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ClusterStatus) GetClusterId() string {
@@ -1680,7 +1743,7 @@ type RaftServer struct {
 
 func (x *RaftServer) Reset() {
 	*x = RaftServer{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[17]
+	mi := &file_tarn_v1_operator_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1755,7 @@ func (x *RaftServer) String() string {
 func (*RaftServer) ProtoMessage() {}
 
 func (x *RaftServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[17]
+	mi := &file_tarn_v1_operator_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +1768,7 @@ func (x *RaftServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftServer.ProtoReflect.Descriptor instead.
 func (*RaftServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RaftServer) GetId() string {
@@ -1751,7 +1814,7 @@ type ListRaftServersRequest struct {
 
 func (x *ListRaftServersRequest) Reset() {
 	*x = ListRaftServersRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[18]
+	mi := &file_tarn_v1_operator_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +1826,7 @@ func (x *ListRaftServersRequest) String() string {
 func (*ListRaftServersRequest) ProtoMessage() {}
 
 func (x *ListRaftServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[18]
+	mi := &file_tarn_v1_operator_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1839,7 @@ func (x *ListRaftServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRaftServersRequest.ProtoReflect.Descriptor instead.
 func (*ListRaftServersRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{19}
 }
 
 type ListRaftServersResponse struct {
@@ -1789,7 +1852,7 @@ type ListRaftServersResponse struct {
 
 func (x *ListRaftServersResponse) Reset() {
 	*x = ListRaftServersResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[19]
+	mi := &file_tarn_v1_operator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1864,7 @@ func (x *ListRaftServersResponse) String() string {
 func (*ListRaftServersResponse) ProtoMessage() {}
 
 func (x *ListRaftServersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[19]
+	mi := &file_tarn_v1_operator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1877,7 @@ func (x *ListRaftServersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRaftServersResponse.ProtoReflect.Descriptor instead.
 func (*ListRaftServersResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListRaftServersResponse) GetServers() []*RaftServer {
@@ -1841,7 +1904,7 @@ type AddRaftServerRequest struct {
 
 func (x *AddRaftServerRequest) Reset() {
 	*x = AddRaftServerRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[20]
+	mi := &file_tarn_v1_operator_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1853,7 +1916,7 @@ func (x *AddRaftServerRequest) String() string {
 func (*AddRaftServerRequest) ProtoMessage() {}
 
 func (x *AddRaftServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[20]
+	mi := &file_tarn_v1_operator_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1866,7 +1929,7 @@ func (x *AddRaftServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRaftServerRequest.ProtoReflect.Descriptor instead.
 func (*AddRaftServerRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AddRaftServerRequest) GetId() string {
@@ -1892,7 +1955,7 @@ type RemoveRaftServerRequest struct {
 
 func (x *RemoveRaftServerRequest) Reset() {
 	*x = RemoveRaftServerRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[21]
+	mi := &file_tarn_v1_operator_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +1967,7 @@ func (x *RemoveRaftServerRequest) String() string {
 func (*RemoveRaftServerRequest) ProtoMessage() {}
 
 func (x *RemoveRaftServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[21]
+	mi := &file_tarn_v1_operator_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +1980,7 @@ func (x *RemoveRaftServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRaftServerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRaftServerRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveRaftServerRequest) GetId() string {
@@ -1946,7 +2009,7 @@ type CreateJoinTokenRequest struct {
 
 func (x *CreateJoinTokenRequest) Reset() {
 	*x = CreateJoinTokenRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[22]
+	mi := &file_tarn_v1_operator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2021,7 @@ func (x *CreateJoinTokenRequest) String() string {
 func (*CreateJoinTokenRequest) ProtoMessage() {}
 
 func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[22]
+	mi := &file_tarn_v1_operator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2034,7 @@ func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CreateJoinTokenRequest) GetRole() string {
@@ -2020,7 +2083,7 @@ type CreateJoinTokenResponse struct {
 
 func (x *CreateJoinTokenResponse) Reset() {
 	*x = CreateJoinTokenResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[23]
+	mi := &file_tarn_v1_operator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2095,7 @@ func (x *CreateJoinTokenResponse) String() string {
 func (*CreateJoinTokenResponse) ProtoMessage() {}
 
 func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[23]
+	mi := &file_tarn_v1_operator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2108,7 @@ func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CreateJoinTokenResponse) GetToken() string {
@@ -2074,7 +2137,7 @@ type ReadBackupRequest struct {
 
 func (x *ReadBackupRequest) Reset() {
 	*x = ReadBackupRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[24]
+	mi := &file_tarn_v1_operator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2149,7 @@ func (x *ReadBackupRequest) String() string {
 func (*ReadBackupRequest) ProtoMessage() {}
 
 func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[24]
+	mi := &file_tarn_v1_operator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2162,7 @@ func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupRequest.ProtoReflect.Descriptor instead.
 func (*ReadBackupRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReadBackupRequest) GetId() string {
@@ -2128,7 +2191,7 @@ type ReadBackupResponse struct {
 
 func (x *ReadBackupResponse) Reset() {
 	*x = ReadBackupResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[25]
+	mi := &file_tarn_v1_operator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2203,7 @@ func (x *ReadBackupResponse) String() string {
 func (*ReadBackupResponse) ProtoMessage() {}
 
 func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[25]
+	mi := &file_tarn_v1_operator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2216,7 @@ func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupResponse.ProtoReflect.Descriptor instead.
 func (*ReadBackupResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadBackupResponse) GetId() string {
@@ -2202,7 +2265,7 @@ type ListAuditRecordsRequest struct {
 
 func (x *ListAuditRecordsRequest) Reset() {
 	*x = ListAuditRecordsRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[26]
+	mi := &file_tarn_v1_operator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2214,7 +2277,7 @@ func (x *ListAuditRecordsRequest) String() string {
 func (*ListAuditRecordsRequest) ProtoMessage() {}
 
 func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[26]
+	mi := &file_tarn_v1_operator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2227,7 +2290,7 @@ func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRecordsRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListAuditRecordsRequest) GetConsistency() Consistency {
@@ -2309,7 +2372,7 @@ type ListAuditRecordsResponse struct {
 
 func (x *ListAuditRecordsResponse) Reset() {
 	*x = ListAuditRecordsResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[27]
+	mi := &file_tarn_v1_operator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2384,7 @@ func (x *ListAuditRecordsResponse) String() string {
 func (*ListAuditRecordsResponse) ProtoMessage() {}
 
 func (x *ListAuditRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[27]
+	mi := &file_tarn_v1_operator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2397,7 @@ func (x *ListAuditRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRecordsResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListAuditRecordsResponse) GetRecords() []*AuditRecord {
@@ -2392,7 +2455,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[28]
+	mi := &file_tarn_v1_operator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2404,7 +2467,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[28]
+	mi := &file_tarn_v1_operator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2417,7 +2480,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CreateUserRequest) GetId() string {
@@ -2476,7 +2539,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[29]
+	mi := &file_tarn_v1_operator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2488,7 +2551,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[29]
+	mi := &file_tarn_v1_operator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2564,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RenewUserRequest) GetUser() string {
@@ -2534,7 +2597,7 @@ type ListJoinTokensRequest struct {
 
 func (x *ListJoinTokensRequest) Reset() {
 	*x = ListJoinTokensRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[30]
+	mi := &file_tarn_v1_operator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2546,7 +2609,7 @@ func (x *ListJoinTokensRequest) String() string {
 func (*ListJoinTokensRequest) ProtoMessage() {}
 
 func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[30]
+	mi := &file_tarn_v1_operator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2559,7 +2622,7 @@ func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListJoinTokensRequest) GetConsistency() Consistency {
@@ -2578,7 +2641,7 @@ type ListJoinTokensResponse struct {
 
 func (x *ListJoinTokensResponse) Reset() {
 	*x = ListJoinTokensResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[31]
+	mi := &file_tarn_v1_operator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2653,7 @@ func (x *ListJoinTokensResponse) String() string {
 func (*ListJoinTokensResponse) ProtoMessage() {}
 
 func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[31]
+	mi := &file_tarn_v1_operator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2666,7 @@ func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListJoinTokensResponse) GetJoinTokens() []*JoinTokenInfo {
@@ -2633,7 +2696,7 @@ type JoinTokenInfo struct {
 
 func (x *JoinTokenInfo) Reset() {
 	*x = JoinTokenInfo{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[32]
+	mi := &file_tarn_v1_operator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2708,7 @@ func (x *JoinTokenInfo) String() string {
 func (*JoinTokenInfo) ProtoMessage() {}
 
 func (x *JoinTokenInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[32]
+	mi := &file_tarn_v1_operator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2721,7 @@ func (x *JoinTokenInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinTokenInfo.ProtoReflect.Descriptor instead.
 func (*JoinTokenInfo) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *JoinTokenInfo) GetId() string {
@@ -2741,7 +2804,7 @@ type TestPolicyRequest struct {
 
 func (x *TestPolicyRequest) Reset() {
 	*x = TestPolicyRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[33]
+	mi := &file_tarn_v1_operator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2753,7 +2816,7 @@ func (x *TestPolicyRequest) String() string {
 func (*TestPolicyRequest) ProtoMessage() {}
 
 func (x *TestPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[33]
+	mi := &file_tarn_v1_operator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2766,7 +2829,7 @@ func (x *TestPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestPolicyRequest.ProtoReflect.Descriptor instead.
 func (*TestPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TestPolicyRequest) GetWho() string {
@@ -2813,7 +2876,7 @@ type TestPolicyResponse struct {
 
 func (x *TestPolicyResponse) Reset() {
 	*x = TestPolicyResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[34]
+	mi := &file_tarn_v1_operator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2825,7 +2888,7 @@ func (x *TestPolicyResponse) String() string {
 func (*TestPolicyResponse) ProtoMessage() {}
 
 func (x *TestPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[34]
+	mi := &file_tarn_v1_operator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2838,7 +2901,7 @@ func (x *TestPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestPolicyResponse.ProtoReflect.Descriptor instead.
 func (*TestPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TestPolicyResponse) GetAllowed() bool {
@@ -2894,7 +2957,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[35]
+	mi := &file_tarn_v1_operator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +2969,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[35]
+	mi := &file_tarn_v1_operator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +2982,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CreateUserResponse) GetUser() *User {
@@ -2944,7 +3007,7 @@ type GetCurrentUserRequest struct {
 
 func (x *GetCurrentUserRequest) Reset() {
 	*x = GetCurrentUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[36]
+	mi := &file_tarn_v1_operator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2956,7 +3019,7 @@ func (x *GetCurrentUserRequest) String() string {
 func (*GetCurrentUserRequest) ProtoMessage() {}
 
 func (x *GetCurrentUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[36]
+	mi := &file_tarn_v1_operator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3032,7 @@ func (x *GetCurrentUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCurrentUserRequest.ProtoReflect.Descriptor instead.
 func (*GetCurrentUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{37}
 }
 
 type ListUsersRequest struct {
@@ -2985,7 +3048,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[37]
+	mi := &file_tarn_v1_operator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2997,7 +3060,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[37]
+	mi := &file_tarn_v1_operator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3010,7 +3073,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListUsersRequest) GetConsistency() Consistency {
@@ -3052,7 +3115,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[38]
+	mi := &file_tarn_v1_operator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3127,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[38]
+	mi := &file_tarn_v1_operator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3140,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -3106,7 +3169,7 @@ type RevokeUserRequest struct {
 
 func (x *RevokeUserRequest) Reset() {
 	*x = RevokeUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[39]
+	mi := &file_tarn_v1_operator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3181,7 @@ func (x *RevokeUserRequest) String() string {
 func (*RevokeUserRequest) ProtoMessage() {}
 
 func (x *RevokeUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[39]
+	mi := &file_tarn_v1_operator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3194,7 @@ func (x *RevokeUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUserRequest.ProtoReflect.Descriptor instead.
 func (*RevokeUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RevokeUserRequest) GetUser() string {
@@ -3166,7 +3229,7 @@ type HelloRequest struct {
 
 func (x *HelloRequest) Reset() {
 	*x = HelloRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[40]
+	mi := &file_tarn_v1_operator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3178,7 +3241,7 @@ func (x *HelloRequest) String() string {
 func (*HelloRequest) ProtoMessage() {}
 
 func (x *HelloRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[40]
+	mi := &file_tarn_v1_operator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3191,7 +3254,7 @@ func (x *HelloRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HelloRequest.ProtoReflect.Descriptor instead.
 func (*HelloRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *HelloRequest) GetId() string {
@@ -3267,7 +3330,7 @@ type HelloResponse struct {
 
 func (x *HelloResponse) Reset() {
 	*x = HelloResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[41]
+	mi := &file_tarn_v1_operator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3279,7 +3342,7 @@ func (x *HelloResponse) String() string {
 func (*HelloResponse) ProtoMessage() {}
 
 func (x *HelloResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[41]
+	mi := &file_tarn_v1_operator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3292,7 +3355,7 @@ func (x *HelloResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HelloResponse.ProtoReflect.Descriptor instead.
 func (*HelloResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HelloResponse) GetId() string {
@@ -3401,7 +3464,7 @@ type GetGossipKeysRequest struct {
 
 func (x *GetGossipKeysRequest) Reset() {
 	*x = GetGossipKeysRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[42]
+	mi := &file_tarn_v1_operator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3413,7 +3476,7 @@ func (x *GetGossipKeysRequest) String() string {
 func (*GetGossipKeysRequest) ProtoMessage() {}
 
 func (x *GetGossipKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[42]
+	mi := &file_tarn_v1_operator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3426,7 +3489,7 @@ func (x *GetGossipKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGossipKeysRequest.ProtoReflect.Descriptor instead.
 func (*GetGossipKeysRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{43}
 }
 
 type RotateGossipKeyRequest struct {
@@ -3437,7 +3500,7 @@ type RotateGossipKeyRequest struct {
 
 func (x *RotateGossipKeyRequest) Reset() {
 	*x = RotateGossipKeyRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[43]
+	mi := &file_tarn_v1_operator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3512,7 @@ func (x *RotateGossipKeyRequest) String() string {
 func (*RotateGossipKeyRequest) ProtoMessage() {}
 
 func (x *RotateGossipKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[43]
+	mi := &file_tarn_v1_operator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3525,7 @@ func (x *RotateGossipKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateGossipKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateGossipKeyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{44}
 }
 
 type ExchangeGossipRequest struct {
@@ -3479,7 +3542,7 @@ type ExchangeGossipRequest struct {
 
 func (x *ExchangeGossipRequest) Reset() {
 	*x = ExchangeGossipRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[44]
+	mi := &file_tarn_v1_operator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3554,7 @@ func (x *ExchangeGossipRequest) String() string {
 func (*ExchangeGossipRequest) ProtoMessage() {}
 
 func (x *ExchangeGossipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[44]
+	mi := &file_tarn_v1_operator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3567,7 @@ func (x *ExchangeGossipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeGossipRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeGossipRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ExchangeGossipRequest) GetId() string {
@@ -3539,7 +3602,7 @@ type ExchangeGossipResponse struct {
 
 func (x *ExchangeGossipResponse) Reset() {
 	*x = ExchangeGossipResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[45]
+	mi := &file_tarn_v1_operator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3551,7 +3614,7 @@ func (x *ExchangeGossipResponse) String() string {
 func (*ExchangeGossipResponse) ProtoMessage() {}
 
 func (x *ExchangeGossipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[45]
+	mi := &file_tarn_v1_operator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3564,7 +3627,7 @@ func (x *ExchangeGossipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeGossipResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeGossipResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ExchangeGossipResponse) GetState() *GossipState {
@@ -3596,7 +3659,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[46]
+	mi := &file_tarn_v1_operator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3608,7 +3671,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[46]
+	mi := &file_tarn_v1_operator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3621,7 +3684,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -3655,7 +3718,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[47]
+	mi := &file_tarn_v1_operator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3667,7 +3730,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[47]
+	mi := &file_tarn_v1_operator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3680,7 +3743,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RenewRequest) GetCsr() []byte {
@@ -3701,7 +3764,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[48]
+	mi := &file_tarn_v1_operator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3713,7 +3776,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[48]
+	mi := &file_tarn_v1_operator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3789,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -3762,7 +3825,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[49]
+	mi := &file_tarn_v1_operator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3774,7 +3837,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[49]
+	mi := &file_tarn_v1_operator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3787,7 +3850,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -3849,7 +3912,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[50]
+	mi := &file_tarn_v1_operator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +3924,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[50]
+	mi := &file_tarn_v1_operator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +3937,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetNodeRequest) GetReachIds() []string {
@@ -3905,7 +3968,7 @@ type ControlNode struct {
 
 func (x *ControlNode) Reset() {
 	*x = ControlNode{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[51]
+	mi := &file_tarn_v1_operator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +3980,7 @@ func (x *ControlNode) String() string {
 func (*ControlNode) ProtoMessage() {}
 
 func (x *ControlNode) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[51]
+	mi := &file_tarn_v1_operator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +3993,7 @@ func (x *ControlNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlNode.ProtoReflect.Descriptor instead.
 func (*ControlNode) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ControlNode) GetId() string {
@@ -4001,7 +4064,7 @@ type OtherNode struct {
 
 func (x *OtherNode) Reset() {
 	*x = OtherNode{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[52]
+	mi := &file_tarn_v1_operator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4013,7 +4076,7 @@ func (x *OtherNode) String() string {
 func (*OtherNode) ProtoMessage() {}
 
 func (x *OtherNode) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[52]
+	mi := &file_tarn_v1_operator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4026,7 +4089,7 @@ func (x *OtherNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OtherNode.ProtoReflect.Descriptor instead.
 func (*OtherNode) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OtherNode) GetId() string {
@@ -4081,7 +4144,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[53]
+	mi := &file_tarn_v1_operator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4093,7 +4156,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[53]
+	mi := &file_tarn_v1_operator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4106,7 +4169,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TakeOverRequest) GetOff() []string {
@@ -4129,7 +4192,7 @@ type RenewEndedRequest struct {
 
 func (x *RenewEndedRequest) Reset() {
 	*x = RenewEndedRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[54]
+	mi := &file_tarn_v1_operator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4141,7 +4204,7 @@ func (x *RenewEndedRequest) String() string {
 func (*RenewEndedRequest) ProtoMessage() {}
 
 func (x *RenewEndedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[54]
+	mi := &file_tarn_v1_operator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4154,7 +4217,7 @@ func (x *RenewEndedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewEndedRequest.ProtoReflect.Descriptor instead.
 func (*RenewEndedRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RenewEndedRequest) GetCsr() []byte {
@@ -4264,7 +4327,11 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x14\n" +
 	"\x05force\x18\x03 \x01(\bR\x05force\x12\x17\n" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"\xa0\x01\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\"n\n" +
+	"\x15RemoveLostHostRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
+	"\x13attest_host_is_down\x18\x02 \x01(\bR\x10attestHostIsDown\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xa0\x01\n" +
 	"\x10ListPoolsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
@@ -4541,7 +4608,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1bFAILOVER_OBSTACLE_POOL_LOST\x10\n" +
 	"\x12\x1f\n" +
 	"\x1bFAILOVER_OBSTACLE_SAME_ZONE\x10\v\x12#\n" +
-	"\x1fFAILOVER_OBSTACLE_OWNER_REPORTS\x10\f2\xc4\b\n" +
+	"\x1fFAILOVER_OBSTACLE_OWNER_REPORTS\x10\f2\x86\t\n" +
 	"\vHostService\x12-\n" +
 	"\aGetHost\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Host\x12B\n" +
 	"\tListHosts\x12\x19.tarn.v1.ListHostsRequest\x1a\x1a.tarn.v1.ListHostsResponse\x120\n" +
@@ -4557,7 +4624,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\tRebalance\x12\x1a.tarn.v1.MoveSharesRequest\x1a\x1b.tarn.v1.MoveSharesResponse\x129\n" +
 	"\vReplaceHost\x12\x1b.tarn.v1.ReplaceHostRequest\x1a\r.tarn.v1.Host\x121\n" +
 	"\n" +
-	"RemoveHost\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty\x12B\n" +
+	"RemoveHost\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty\x12@\n" +
+	"\x0eRemoveLostHost\x12\x1e.tarn.v1.RemoveLostHostRequest\x1a\x0e.tarn.v1.Empty\x12B\n" +
 	"\tListPools\x12\x19.tarn.v1.ListPoolsRequest\x1a\x1a.tarn.v1.ListPoolsResponse\x12f\n" +
 	"\x15ListAvailabilityZones\x12%.tarn.v1.ListAvailabilityZonesRequest\x1a&.tarn.v1.ListAvailabilityZonesResponse\x12B\n" +
 	"\tListZones\x12\x19.tarn.v1.ListZonesRequest\x1a\x1a.tarn.v1.ListZonesResponse2\xf2\v\n" +
@@ -4606,7 +4674,7 @@ func file_tarn_v1_operator_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_operator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_tarn_v1_operator_proto_goTypes = []any{
 	(FailoverObstacle)(0),                 // 0: tarn.v1.FailoverObstacle
 	(*ListHostsRequest)(nil),              // 1: tarn.v1.ListHostsRequest
@@ -4619,227 +4687,230 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*FailoverConsent)(nil),               // 8: tarn.v1.FailoverConsent
 	(*FailOverHostResponse)(nil),          // 9: tarn.v1.FailOverHostResponse
 	(*ReplaceHostRequest)(nil),            // 10: tarn.v1.ReplaceHostRequest
-	(*ListPoolsRequest)(nil),              // 11: tarn.v1.ListPoolsRequest
-	(*ListPoolsResponse)(nil),             // 12: tarn.v1.ListPoolsResponse
-	(*PoolView)(nil),                      // 13: tarn.v1.PoolView
-	(*ListAvailabilityZonesRequest)(nil),  // 14: tarn.v1.ListAvailabilityZonesRequest
-	(*ListAvailabilityZonesResponse)(nil), // 15: tarn.v1.ListAvailabilityZonesResponse
-	(*GetStatusRequest)(nil),              // 16: tarn.v1.GetStatusRequest
-	(*ClusterStatus)(nil),                 // 17: tarn.v1.ClusterStatus
-	(*RaftServer)(nil),                    // 18: tarn.v1.RaftServer
-	(*ListRaftServersRequest)(nil),        // 19: tarn.v1.ListRaftServersRequest
-	(*ListRaftServersResponse)(nil),       // 20: tarn.v1.ListRaftServersResponse
-	(*AddRaftServerRequest)(nil),          // 21: tarn.v1.AddRaftServerRequest
-	(*RemoveRaftServerRequest)(nil),       // 22: tarn.v1.RemoveRaftServerRequest
-	(*CreateJoinTokenRequest)(nil),        // 23: tarn.v1.CreateJoinTokenRequest
-	(*CreateJoinTokenResponse)(nil),       // 24: tarn.v1.CreateJoinTokenResponse
-	(*ReadBackupRequest)(nil),             // 25: tarn.v1.ReadBackupRequest
-	(*ReadBackupResponse)(nil),            // 26: tarn.v1.ReadBackupResponse
-	(*ListAuditRecordsRequest)(nil),       // 27: tarn.v1.ListAuditRecordsRequest
-	(*ListAuditRecordsResponse)(nil),      // 28: tarn.v1.ListAuditRecordsResponse
-	(*CreateUserRequest)(nil),             // 29: tarn.v1.CreateUserRequest
-	(*RenewUserRequest)(nil),              // 30: tarn.v1.RenewUserRequest
-	(*ListJoinTokensRequest)(nil),         // 31: tarn.v1.ListJoinTokensRequest
-	(*ListJoinTokensResponse)(nil),        // 32: tarn.v1.ListJoinTokensResponse
-	(*JoinTokenInfo)(nil),                 // 33: tarn.v1.JoinTokenInfo
-	(*TestPolicyRequest)(nil),             // 34: tarn.v1.TestPolicyRequest
-	(*TestPolicyResponse)(nil),            // 35: tarn.v1.TestPolicyResponse
-	(*CreateUserResponse)(nil),            // 36: tarn.v1.CreateUserResponse
-	(*GetCurrentUserRequest)(nil),         // 37: tarn.v1.GetCurrentUserRequest
-	(*ListUsersRequest)(nil),              // 38: tarn.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),             // 39: tarn.v1.ListUsersResponse
-	(*RevokeUserRequest)(nil),             // 40: tarn.v1.RevokeUserRequest
-	(*HelloRequest)(nil),                  // 41: tarn.v1.HelloRequest
-	(*HelloResponse)(nil),                 // 42: tarn.v1.HelloResponse
-	(*GetGossipKeysRequest)(nil),          // 43: tarn.v1.GetGossipKeysRequest
-	(*RotateGossipKeyRequest)(nil),        // 44: tarn.v1.RotateGossipKeyRequest
-	(*ExchangeGossipRequest)(nil),         // 45: tarn.v1.ExchangeGossipRequest
-	(*ExchangeGossipResponse)(nil),        // 46: tarn.v1.ExchangeGossipResponse
-	(*JoinRequest)(nil),                   // 47: tarn.v1.JoinRequest
-	(*RenewRequest)(nil),                  // 48: tarn.v1.RenewRequest
-	(*RenewResponse)(nil),                 // 49: tarn.v1.RenewResponse
-	(*JoinResponse)(nil),                  // 50: tarn.v1.JoinResponse
-	(*GetNodeRequest)(nil),                // 51: tarn.v1.GetNodeRequest
-	(*ControlNode)(nil),                   // 52: tarn.v1.ControlNode
-	(*OtherNode)(nil),                     // 53: tarn.v1.OtherNode
-	(*TakeOverRequest)(nil),               // 54: tarn.v1.TakeOverRequest
-	(*RenewEndedRequest)(nil),             // 55: tarn.v1.RenewEndedRequest
-	nil,                                   // 56: tarn.v1.FailOverHostResponse.RefusalsEntry
-	(Consistency)(0),                      // 57: tarn.v1.Consistency
-	(HostState)(0),                        // 58: tarn.v1.HostState
-	(*Host)(nil),                          // 59: tarn.v1.Host
-	(*durationpb.Duration)(nil),           // 60: google.protobuf.Duration
-	(MissingProof)(0),                     // 61: tarn.v1.MissingProof
-	(*LossReport)(nil),                    // 62: tarn.v1.LossReport
-	(WaitReason)(0),                       // 63: tarn.v1.WaitReason
-	(*Pool)(nil),                          // 64: tarn.v1.Pool
-	(HostAdminState)(0),                   // 65: tarn.v1.HostAdminState
-	(*AvailabilityZone)(nil),              // 66: tarn.v1.AvailabilityZone
-	(*Problem)(nil),                       // 67: tarn.v1.Problem
-	(*ProblemCount)(nil),                  // 68: tarn.v1.ProblemCount
-	(*timestamppb.Timestamp)(nil),         // 69: google.protobuf.Timestamp
-	(*AuditRecord)(nil),                   // 70: tarn.v1.AuditRecord
-	(*AuditLink)(nil),                     // 71: tarn.v1.AuditLink
-	(*User)(nil),                          // 72: tarn.v1.User
-	(*OverdueBackup)(nil),                 // 73: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),                   // 74: tarn.v1.DiskTrouble
-	(*GossipKeyring)(nil),                 // 75: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 76: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 77: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 78: tarn.v1.GetRequest
-	(*MoveSharesRequest)(nil),             // 79: tarn.v1.MoveSharesRequest
-	(*ListZonesRequest)(nil),              // 80: tarn.v1.ListZonesRequest
-	(*MoveSharesResponse)(nil),            // 81: tarn.v1.MoveSharesResponse
-	(*Empty)(nil),                         // 82: tarn.v1.Empty
-	(*ListZonesResponse)(nil),             // 83: tarn.v1.ListZonesResponse
-	(*GossipKeys)(nil),                    // 84: tarn.v1.GossipKeys
+	(*RemoveLostHostRequest)(nil),         // 11: tarn.v1.RemoveLostHostRequest
+	(*ListPoolsRequest)(nil),              // 12: tarn.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),             // 13: tarn.v1.ListPoolsResponse
+	(*PoolView)(nil),                      // 14: tarn.v1.PoolView
+	(*ListAvailabilityZonesRequest)(nil),  // 15: tarn.v1.ListAvailabilityZonesRequest
+	(*ListAvailabilityZonesResponse)(nil), // 16: tarn.v1.ListAvailabilityZonesResponse
+	(*GetStatusRequest)(nil),              // 17: tarn.v1.GetStatusRequest
+	(*ClusterStatus)(nil),                 // 18: tarn.v1.ClusterStatus
+	(*RaftServer)(nil),                    // 19: tarn.v1.RaftServer
+	(*ListRaftServersRequest)(nil),        // 20: tarn.v1.ListRaftServersRequest
+	(*ListRaftServersResponse)(nil),       // 21: tarn.v1.ListRaftServersResponse
+	(*AddRaftServerRequest)(nil),          // 22: tarn.v1.AddRaftServerRequest
+	(*RemoveRaftServerRequest)(nil),       // 23: tarn.v1.RemoveRaftServerRequest
+	(*CreateJoinTokenRequest)(nil),        // 24: tarn.v1.CreateJoinTokenRequest
+	(*CreateJoinTokenResponse)(nil),       // 25: tarn.v1.CreateJoinTokenResponse
+	(*ReadBackupRequest)(nil),             // 26: tarn.v1.ReadBackupRequest
+	(*ReadBackupResponse)(nil),            // 27: tarn.v1.ReadBackupResponse
+	(*ListAuditRecordsRequest)(nil),       // 28: tarn.v1.ListAuditRecordsRequest
+	(*ListAuditRecordsResponse)(nil),      // 29: tarn.v1.ListAuditRecordsResponse
+	(*CreateUserRequest)(nil),             // 30: tarn.v1.CreateUserRequest
+	(*RenewUserRequest)(nil),              // 31: tarn.v1.RenewUserRequest
+	(*ListJoinTokensRequest)(nil),         // 32: tarn.v1.ListJoinTokensRequest
+	(*ListJoinTokensResponse)(nil),        // 33: tarn.v1.ListJoinTokensResponse
+	(*JoinTokenInfo)(nil),                 // 34: tarn.v1.JoinTokenInfo
+	(*TestPolicyRequest)(nil),             // 35: tarn.v1.TestPolicyRequest
+	(*TestPolicyResponse)(nil),            // 36: tarn.v1.TestPolicyResponse
+	(*CreateUserResponse)(nil),            // 37: tarn.v1.CreateUserResponse
+	(*GetCurrentUserRequest)(nil),         // 38: tarn.v1.GetCurrentUserRequest
+	(*ListUsersRequest)(nil),              // 39: tarn.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),             // 40: tarn.v1.ListUsersResponse
+	(*RevokeUserRequest)(nil),             // 41: tarn.v1.RevokeUserRequest
+	(*HelloRequest)(nil),                  // 42: tarn.v1.HelloRequest
+	(*HelloResponse)(nil),                 // 43: tarn.v1.HelloResponse
+	(*GetGossipKeysRequest)(nil),          // 44: tarn.v1.GetGossipKeysRequest
+	(*RotateGossipKeyRequest)(nil),        // 45: tarn.v1.RotateGossipKeyRequest
+	(*ExchangeGossipRequest)(nil),         // 46: tarn.v1.ExchangeGossipRequest
+	(*ExchangeGossipResponse)(nil),        // 47: tarn.v1.ExchangeGossipResponse
+	(*JoinRequest)(nil),                   // 48: tarn.v1.JoinRequest
+	(*RenewRequest)(nil),                  // 49: tarn.v1.RenewRequest
+	(*RenewResponse)(nil),                 // 50: tarn.v1.RenewResponse
+	(*JoinResponse)(nil),                  // 51: tarn.v1.JoinResponse
+	(*GetNodeRequest)(nil),                // 52: tarn.v1.GetNodeRequest
+	(*ControlNode)(nil),                   // 53: tarn.v1.ControlNode
+	(*OtherNode)(nil),                     // 54: tarn.v1.OtherNode
+	(*TakeOverRequest)(nil),               // 55: tarn.v1.TakeOverRequest
+	(*RenewEndedRequest)(nil),             // 56: tarn.v1.RenewEndedRequest
+	nil,                                   // 57: tarn.v1.FailOverHostResponse.RefusalsEntry
+	(Consistency)(0),                      // 58: tarn.v1.Consistency
+	(HostState)(0),                        // 59: tarn.v1.HostState
+	(*Host)(nil),                          // 60: tarn.v1.Host
+	(*durationpb.Duration)(nil),           // 61: google.protobuf.Duration
+	(MissingProof)(0),                     // 62: tarn.v1.MissingProof
+	(*LossReport)(nil),                    // 63: tarn.v1.LossReport
+	(WaitReason)(0),                       // 64: tarn.v1.WaitReason
+	(*Pool)(nil),                          // 65: tarn.v1.Pool
+	(HostAdminState)(0),                   // 66: tarn.v1.HostAdminState
+	(*AvailabilityZone)(nil),              // 67: tarn.v1.AvailabilityZone
+	(*Problem)(nil),                       // 68: tarn.v1.Problem
+	(*ProblemCount)(nil),                  // 69: tarn.v1.ProblemCount
+	(*timestamppb.Timestamp)(nil),         // 70: google.protobuf.Timestamp
+	(*AuditRecord)(nil),                   // 71: tarn.v1.AuditRecord
+	(*AuditLink)(nil),                     // 72: tarn.v1.AuditLink
+	(*User)(nil),                          // 73: tarn.v1.User
+	(*OverdueBackup)(nil),                 // 74: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),                   // 75: tarn.v1.DiskTrouble
+	(*GossipKeyring)(nil),                 // 76: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 77: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 78: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 79: tarn.v1.GetRequest
+	(*MoveSharesRequest)(nil),             // 80: tarn.v1.MoveSharesRequest
+	(*ListZonesRequest)(nil),              // 81: tarn.v1.ListZonesRequest
+	(*MoveSharesResponse)(nil),            // 82: tarn.v1.MoveSharesResponse
+	(*Empty)(nil),                         // 83: tarn.v1.Empty
+	(*ListZonesResponse)(nil),             // 84: tarn.v1.ListZonesResponse
+	(*GossipKeys)(nil),                    // 85: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
-	57,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
-	58,  // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
-	59,  // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
-	59,  // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
-	60,  // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
-	60,  // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
-	61,  // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
+	58,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
+	59,  // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
+	60,  // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
+	60,  // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
+	61,  // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
+	61,  // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
+	62,  // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
 	6,   // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
-	60,  // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
+	61,  // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
 	0,   // 9: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
-	60,  // 10: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	62,  // 11: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	63,  // 12: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
-	60,  // 13: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
+	61,  // 10: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	63,  // 11: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	64,  // 12: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
+	61,  // 13: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
 	8,   // 14: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
 	5,   // 15: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
 	8,   // 16: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
-	56,  // 17: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
-	57,  // 18: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
-	13,  // 19: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	64,  // 20: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	58,  // 21: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	65,  // 22: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	57,  // 23: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	66,  // 24: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	57,  // 25: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
-	18,  // 26: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	60,  // 27: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	67,  // 28: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
-	68,  // 29: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
-	60,  // 30: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	52,  // 31: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	60,  // 32: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	18,  // 33: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	60,  // 34: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	69,  // 35: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	57,  // 36: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	70,  // 37: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	71,  // 38: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	60,  // 39: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	60,  // 40: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	60,  // 41: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
-	57,  // 42: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	33,  // 43: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	69,  // 44: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	69,  // 45: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	72,  // 46: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	57,  // 47: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	72,  // 48: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	18,  // 49: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	18,  // 50: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	18,  // 51: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	69,  // 52: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
-	73,  // 53: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	74,  // 54: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
-	75,  // 55: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	76,  // 56: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	77,  // 57: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	75,  // 58: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	69,  // 59: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	18,  // 60: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	53,  // 61: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	69,  // 62: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	78,  // 63: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	57,  // 17: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
+	58,  // 18: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	14,  // 19: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
+	65,  // 20: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	59,  // 21: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	66,  // 22: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	58,  // 23: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	67,  // 24: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	58,  // 25: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	19,  // 26: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
+	61,  // 27: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	68,  // 28: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	69,  // 29: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	61,  // 30: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	53,  // 31: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	61,  // 32: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	19,  // 33: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	61,  // 34: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	70,  // 35: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	58,  // 36: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	71,  // 37: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	72,  // 38: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	61,  // 39: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	61,  // 40: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	61,  // 41: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
+	58,  // 42: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	34,  // 43: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	70,  // 44: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	70,  // 45: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	73,  // 46: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	58,  // 47: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	73,  // 48: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	19,  // 49: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	19,  // 50: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	19,  // 51: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	70,  // 52: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
+	74,  // 53: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	75,  // 54: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
+	76,  // 55: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	77,  // 56: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	78,  // 57: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	76,  // 58: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	70,  // 59: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	19,  // 60: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	54,  // 61: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	70,  // 62: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	79,  // 63: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
 	1,   // 64: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	78,  // 65: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	79,  // 65: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
 	3,   // 66: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
 	3,   // 67: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
 	4,   // 68: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
 	7,   // 69: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
 	7,   // 70: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	79,  // 71: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	79,  // 72: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	79,  // 73: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	80,  // 71: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	80,  // 72: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	80,  // 73: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
 	10,  // 74: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	78,  // 75: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11,  // 76: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	14,  // 77: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	80,  // 78: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	16,  // 79: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	19,  // 80: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	21,  // 81: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	22,  // 82: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	23,  // 83: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	31,  // 84: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	78,  // 85: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	25,  // 86: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	27,  // 87: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	29,  // 88: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	38,  // 89: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	30,  // 90: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	34,  // 91: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	37,  // 92: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	40,  // 93: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	41,  // 94: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	43,  // 95: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	44,  // 96: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	45,  // 97: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	51,  // 98: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	54,  // 99: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	47,  // 100: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	48,  // 101: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	55,  // 102: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	59,  // 103: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 104: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	59,  // 105: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	59,  // 106: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	59,  // 107: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 108: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 109: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 110: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	81,  // 111: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	81,  // 112: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	81,  // 113: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	59,  // 114: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	82,  // 115: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	12,  // 116: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	15,  // 117: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	83,  // 118: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	17,  // 119: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	20,  // 120: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	20,  // 121: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	20,  // 122: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	24,  // 123: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	32,  // 124: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	82,  // 125: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	26,  // 126: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	28,  // 127: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	36,  // 128: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	39,  // 129: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	36,  // 130: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	35,  // 131: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	72,  // 132: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	72,  // 133: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	42,  // 134: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	84,  // 135: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	84,  // 136: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	46,  // 137: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	52,  // 138: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	52,  // 139: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	50,  // 140: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	49,  // 141: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	49,  // 142: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	103, // [103:143] is the sub-list for method output_type
-	63,  // [63:103] is the sub-list for method input_type
+	79,  // 75: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 76: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
+	12,  // 77: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	15,  // 78: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	81,  // 79: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	17,  // 80: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	20,  // 81: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	22,  // 82: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	23,  // 83: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	24,  // 84: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	32,  // 85: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	79,  // 86: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	26,  // 87: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	28,  // 88: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	30,  // 89: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	39,  // 90: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	31,  // 91: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	35,  // 92: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	38,  // 93: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	41,  // 94: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	42,  // 95: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	44,  // 96: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	45,  // 97: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	46,  // 98: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	52,  // 99: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	55,  // 100: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	48,  // 101: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	49,  // 102: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	56,  // 103: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	60,  // 104: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 105: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	60,  // 106: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	60,  // 107: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	60,  // 108: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 109: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 110: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 111: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	82,  // 112: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	82,  // 113: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	82,  // 114: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	60,  // 115: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	83,  // 116: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	83,  // 117: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
+	13,  // 118: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	16,  // 119: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	84,  // 120: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	18,  // 121: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	21,  // 122: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 123: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 124: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	25,  // 125: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	33,  // 126: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	83,  // 127: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	27,  // 128: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	29,  // 129: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	37,  // 130: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	40,  // 131: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	37,  // 132: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	36,  // 133: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	73,  // 134: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	73,  // 135: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	43,  // 136: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	85,  // 137: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	85,  // 138: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	47,  // 139: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	53,  // 140: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	53,  // 141: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	51,  // 142: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	50,  // 143: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	50,  // 144: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	104, // [104:145] is the sub-list for method output_type
+	63,  // [63:104] is the sub-list for method input_type
 	63,  // [63:63] is the sub-list for extension type_name
 	63,  // [63:63] is the sub-list for extension extendee
 	0,   // [0:63] is the sub-list for field type_name
@@ -4862,7 +4933,7 @@ func file_tarn_v1_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_operator_proto_rawDesc), len(file_tarn_v1_operator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

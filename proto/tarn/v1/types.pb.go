@@ -6424,6 +6424,10 @@ type PurgeOrder struct {
 	Source bool `protobuf:"varint,430,opt,name=source,proto3" json:"source,omitempty"`
 	// A service address that stays reserved meanwhile, because the host may still serve at it.
 	ServiceAddress string `protobuf:"bytes,490,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"`
+	// Earlier service addresses that the host had not dropped yet. They stay reserved, too.
+	FormerAddresses []string `protobuf:"bytes,500,rep,name=former_addresses,json=formerAddresses,proto3" json:"former_addresses,omitempty"`
+	// The share network in which these addresses are reserved; empty for those of address pools.
+	ShareNetworkId string `protobuf:"bytes,501,opt,name=share_network_id,json=shareNetworkId,proto3" json:"share_network_id,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -6552,6 +6556,20 @@ func (x *PurgeOrder) GetSource() bool {
 func (x *PurgeOrder) GetServiceAddress() string {
 	if x != nil {
 		return x.ServiceAddress
+	}
+	return ""
+}
+
+func (x *PurgeOrder) GetFormerAddresses() []string {
+	if x != nil {
+		return x.FormerAddresses
+	}
+	return nil
+}
+
+func (x *PurgeOrder) GetShareNetworkId() string {
+	if x != nil {
+		return x.ShareNetworkId
 	}
 	return ""
 }
@@ -12451,7 +12469,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0eformer_dataset\x18\xe8\x02 \x01(\tR\rformerDataset\x121\n" +
 	"\x06reason\x18\xe9\x02 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x06reason\x12\x1a\n" +
 	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\x12\x17\n" +
-	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\"\xae\x03\n" +
+	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\"\x85\x04\n" +
 	"\n" +
 	"PurgeOrder\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
@@ -12469,7 +12487,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vkeep_unsent\x18\x98\x01 \x01(\bR\n" +
 	"keepUnsent\x12\x17\n" +
 	"\x06source\x18\xae\x03 \x01(\bR\x06source\x12(\n" +
-	"\x0fservice_address\x18\xea\x03 \x01(\tR\x0eserviceAddress\"\xf9\x01\n" +
+	"\x0fservice_address\x18\xea\x03 \x01(\tR\x0eserviceAddress\x12*\n" +
+	"\x10former_addresses\x18\xf4\x03 \x03(\tR\x0fformerAddresses\x12)\n" +
+	"\x10share_network_id\x18\xf5\x03 \x01(\tR\x0eshareNetworkId\"\xf9\x01\n" +
 	"\x0fDivergentDetail\x12*\n" +
 	"\x04copy\x18\x01 \x01(\v2\x16.tarn.v1.DivergentCopyR\x04copy\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x128\n" +

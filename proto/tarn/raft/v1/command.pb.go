@@ -4473,8 +4473,10 @@ func (x *SetHostEvacuated) GetExpectedRevision() uint64 {
 }
 
 type RemoveHost struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// An operator has made sure that the host is off, so it has no service address. From command version 13 on.
+	Attested      bool `protobuf:"varint,2,opt,name=attested,proto3" json:"attested,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4514,6 +4516,13 @@ func (x *RemoveHost) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+func (x *RemoveHost) GetAttested() bool {
+	if x != nil {
+		return x.Attested
+	}
+	return false
 }
 
 // PurgeDivergentCopy lets a host destroy a divergent copy; the entry is the record of
@@ -8264,10 +8273,11 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tevacuated\x18\x02 \x01(\bR\tevacuated\x12\x13\n" +
 	"\x04ends\x18\xe0\x03 \x01(\bR\x04ends\x12,\n" +
-	"\x11expected_revision\x18\xe1\x03 \x01(\x04R\x10expectedRevision\"\x1c\n" +
+	"\x11expected_revision\x18\xe1\x03 \x01(\x04R\x10expectedRevision\"8\n" +
 	"\n" +
 	"RemoveHost\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"?\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
+	"\battested\x18\x02 \x01(\bR\battested\"?\n" +
 	"\x12PurgeDivergentCopy\x12)\n" +
 	"\x05order\x18\x01 \x01(\v2\x13.tarn.v1.PurgeOrderR\x05order\"\xe0\x02\n" +
 	"\tJoinToken\x12\x18\n" +

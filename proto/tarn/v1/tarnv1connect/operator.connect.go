@@ -66,6 +66,9 @@ const (
 	HostServiceReplaceHostProcedure = "/tarn.v1.HostService/ReplaceHost"
 	// HostServiceRemoveHostProcedure is the fully-qualified name of the HostService's RemoveHost RPC.
 	HostServiceRemoveHostProcedure = "/tarn.v1.HostService/RemoveHost"
+	// HostServiceRemoveLostHostProcedure is the fully-qualified name of the HostService's
+	// RemoveLostHost RPC.
+	HostServiceRemoveLostHostProcedure = "/tarn.v1.HostService/RemoveLostHost"
 	// HostServiceListPoolsProcedure is the fully-qualified name of the HostService's ListPools RPC.
 	HostServiceListPoolsProcedure = "/tarn.v1.HostService/ListPools"
 	// HostServiceListAvailabilityZonesProcedure is the fully-qualified name of the HostService's
@@ -181,8 +184,11 @@ type HostServiceClient interface {
 	// it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all control-plane nodes know this
 	// method. Done when GetHost shows a replica_count of 0.
 	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
-	// Removes a host that has no replicas and will not come back.
+	// Removes a host that has no replicas and will not come back. It is refused with NEEDS_CONSENT while the host may
+	// still answer at the service address of a share that was deleted by force.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
+	// Is RemoveHost with an attestation that the host is off, which frees such addresses.
+	RemoveLostHost(context.Context, *v1.RemoveLostHostRequest) (*v1.Empty, error)
 	// Lists the pools of all hosts by their full names.
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
 	// Lists the zones in which shares can be made.
@@ -280,6 +286,12 @@ func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(hostServiceMethods.ByName("RemoveHost")),
 			connect.WithClientOptions(opts...),
 		),
+		removeLostHost: connect.NewClient[v1.RemoveLostHostRequest, v1.Empty](
+			httpClient,
+			baseURL+HostServiceRemoveLostHostProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("RemoveLostHost")),
+			connect.WithClientOptions(opts...),
+		),
 		listPools: connect.NewClient[v1.ListPoolsRequest, v1.ListPoolsResponse](
 			httpClient,
 			baseURL+HostServiceListPoolsProcedure,
@@ -316,6 +328,7 @@ type hostServiceClient struct {
 	rebalance             *connect.Client[v1.MoveSharesRequest, v1.MoveSharesResponse]
 	replaceHost           *connect.Client[v1.ReplaceHostRequest, v1.Host]
 	removeHost            *connect.Client[v1.GetRequest, v1.Empty]
+	removeLostHost        *connect.Client[v1.RemoveLostHostRequest, v1.Empty]
 	listPools             *connect.Client[v1.ListPoolsRequest, v1.ListPoolsResponse]
 	listAvailabilityZones *connect.Client[v1.ListAvailabilityZonesRequest, v1.ListAvailabilityZonesResponse]
 	listZones             *connect.Client[v1.ListZonesRequest, v1.ListZonesResponse]
@@ -438,6 +451,15 @@ func (c *hostServiceClient) RemoveHost(ctx context.Context, req *v1.GetRequest) 
 	return nil, err
 }
 
+// RemoveLostHost calls tarn.v1.HostService.RemoveLostHost.
+func (c *hostServiceClient) RemoveLostHost(ctx context.Context, req *v1.RemoveLostHostRequest) (*v1.Empty, error) {
+	response, err := c.removeLostHost.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ListPools calls tarn.v1.HostService.ListPools.
 func (c *hostServiceClient) ListPools(ctx context.Context, req *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error) {
 	response, err := c.listPools.CallUnary(ctx, connect.NewRequest(req))
@@ -504,8 +526,11 @@ type HostServiceHandler interface {
 	// it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all control-plane nodes know this
 	// method. Done when GetHost shows a replica_count of 0.
 	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
-	// Removes a host that has no replicas and will not come back.
+	// Removes a host that has no replicas and will not come back. It is refused with NEEDS_CONSENT while the host may
+	// still answer at the service address of a share that was deleted by force.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
+	// Is RemoveHost with an attestation that the host is off, which frees such addresses.
+	RemoveLostHost(context.Context, *v1.RemoveLostHostRequest) (*v1.Empty, error)
 	// Lists the pools of all hosts by their full names.
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
 	// Lists the zones in which shares can be made.
@@ -599,6 +624,12 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(hostServiceMethods.ByName("RemoveHost")),
 		connect.WithHandlerOptions(opts...),
 	)
+	hostServiceRemoveLostHostHandler := connect.NewUnaryHandlerSimple(
+		HostServiceRemoveLostHostProcedure,
+		svc.RemoveLostHost,
+		connect.WithSchema(hostServiceMethods.ByName("RemoveLostHost")),
+		connect.WithHandlerOptions(opts...),
+	)
 	hostServiceListPoolsHandler := connect.NewUnaryHandlerSimple(
 		HostServiceListPoolsProcedure,
 		svc.ListPools,
@@ -645,6 +676,8 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 			hostServiceReplaceHostHandler.ServeHTTP(w, r)
 		case HostServiceRemoveHostProcedure:
 			hostServiceRemoveHostHandler.ServeHTTP(w, r)
+		case HostServiceRemoveLostHostProcedure:
+			hostServiceRemoveLostHostHandler.ServeHTTP(w, r)
 		case HostServiceListPoolsProcedure:
 			hostServiceListPoolsHandler.ServeHTTP(w, r)
 		case HostServiceListAvailabilityZonesProcedure:
@@ -710,6 +743,10 @@ func (UnimplementedHostServiceHandler) ReplaceHost(context.Context, *v1.ReplaceH
 
 func (UnimplementedHostServiceHandler) RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.RemoveHost is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) RemoveLostHost(context.Context, *v1.RemoveLostHostRequest) (*v1.Empty, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.RemoveLostHost is not implemented"))
 }
 
 func (UnimplementedHostServiceHandler) ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error) {
