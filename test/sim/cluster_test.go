@@ -124,7 +124,7 @@ func (w *world) installDesk(ca *identity.CA) {
 func (w *world) clientOf(nodes ...*machine) *client.Client {
 	api, err := client.New(client.Config{
 		Addresses: addressesOf(nodes), TLS: w.operator.ClientConfig(identity.RoleControl), Dial: w.desk.dial,
-		Project: "default", Reason: "simulation", Attempt: 4 * time.Second,
+		Project: "default", Reason: "simulation", Attempt: 6 * time.Second,
 	})
 	w.must(err)
 	return api

@@ -65,7 +65,8 @@ var calls = []event{
 // chooser draws the arguments of events that fit the present state of a world.
 type chooser struct {
 	*world
-	r *rand.Rand
+	r    *rand.Rand
+	tree bool // the schedule has a tree in place of shares
 }
 
 // when returns no arguments for an event that is possible, and otherwise nil.

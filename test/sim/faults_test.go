@@ -99,7 +99,9 @@ func (w *world) mendDisks([]string) error {
 	synctest.Wait()
 	for _, m := range w.hosts {
 		m.host.frozen = false
-		m.host.poolLost.Store(false)
+		if m.host.poolLost.Swap(false) && m.on() {
+			m.host.importPool()
+		}
 		w.must(setWritable(m.host.disk, true))
 	}
 	return nil

@@ -92,17 +92,28 @@ func (h *host) killDeadmen() {
 	h.deadmen = nil
 }
 
-// fence stands for the dead-man's commands. Like them, it finds a dataset in place by root's record.
+// fence stands for the dead-man's commands. Like them, it fences a dataset in place only if root's record has it, and finds it
+// by its marks, since it may have been renamed.
 func (h *host) fence(t lease.Target) error {
-	if t.Replica != "" {
-		name, claimed, err := place.Recorded(*h.records.Load(), t.Replica)
-		if err != nil || !claimed {
-			return err
-		}
-		t.Dataset = name
+	pool := h.pool.Load()
+	if t.Replica == "" {
+		pool.Fence(t.Dataset)
+		return nil
 	}
-	h.pool.Load().Fence(t.Dataset)
-	return nil
+	_, claimed, err := place.Recorded(*h.records.Load(), t.Replica)
+	for _, d := range pool.PeekTree(poolName) {
+		if claimed && d.Local("tarn:replica") == t.Replica && !strings.HasPrefix(d.Name, poolName+"/tarn/") {
+			pool.Fence(d.Name)
+		}
+	}
+	return err
+}
+
+// importPool mounts the datasets that ZFS mounts by itself.
+func (h *host) importPool() {
+	if !h.poolLost.Load() {
+		h.pool.Load().MountAll()
+	}
 }
 
 // handoverSocket implements lease.HandoverSocket.

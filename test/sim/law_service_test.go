@@ -153,14 +153,18 @@ func (s *service) factsOf(share *tarnv1.Share) *shareFacts {
 func (s *service) noteTerms(share *tarnv1.Share, f *shareFacts, served bool) {
 	o, fencing := &s.w.oracle, share.GetFencing()
 	owner, copies := o.hostOf(o.ownerOf(share)), o.copiesOf(share)
-	terms := fmt.Sprint(fencing.GetEpoch(), isMoving(share), fencing.GetOnIsolation(), fencing.GetPledging().GetVersion(), namesOf(copies))
+	members := o.membersOf(share)
+	terms := fmt.Sprint(fencing.GetEpoch(), isMoving(share), fencing.GetOnIsolation(), fencing.GetPledging().GetVersion(), namesOf(copies), len(members))
 	if terms != f.terms {
 		f.terms, f.steady, f.confirmedBoot = terms, span{}, 0
 	}
 	f.hadCopy = f.hadCopy || len(copies) > 0
 	steady := served && s.hosts[owner].led.holds() && !isMoving(share)
 	for _, m := range copies {
-		steady = steady && s.hosts[m].led.holds() && o.replicaOn(share, m).GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
+		behind := func(member *tarnv1.Share) bool {
+			return o.replicaOn(member, m).GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
+		}
+		steady = steady && s.hosts[m].led.holds() && !slices.ContainsFunc(members, behind)
 	}
 	if f.steady.note(steady); f.steady.lasts(learningTime) {
 		f.confirmedBoot = owner.boots

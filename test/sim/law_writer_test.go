@@ -39,12 +39,10 @@ func (o *oracle) lookAtWriters() {
 
 // recovers notes that an operator has agreed to bring a share back as it was at moment.
 func (o *oracle) recovers(group *tarnv1.Share, moment time.Time) {
-	for s := range o.log.Shares() {
-		if s.GetId() == group.GetId() || s.GetGroupId() == group.GetId() {
-			owner := o.ownerOf(s)
-			o.givenUp[formerOwner{o.hostOf(owner), owner.GetId()}] = true
-			o.ledgerOf(s.GetId()).state(0, moment)
-		}
+	for _, s := range o.membersOf(group) {
+		owner := o.ownerOf(s)
+		o.givenUp[formerOwner{o.hostOf(owner), owner.GetId()}] = true
+		o.ledgerOf(s.GetId()).state(0, moment)
 	}
 }
 

@@ -15,6 +15,7 @@ type ledger struct {
 	writes []*write
 	losses map[lossID]loss
 	writer mount // the last one
+	count  int   // of all writes
 }
 
 type write struct {
@@ -76,10 +77,10 @@ func (o *oracle) write() {
 			l.writer = m
 			o.checkContent(m)
 		}
-		next := &write{text: fmt.Sprintf("<%s %d>", m.share[len(m.share)-6:], len(l.writes)), at: time.Now(), aside: excused}
+		next := &write{text: fmt.Sprintf("<%s %d>", m.share[len(m.share)-6:], l.count), at: time.Now(), aside: excused}
 		rests := o.idle[o.nameOf(m.share)] || len(l.writes) > 0 && time.Since(l.writes[len(l.writes)-1].at) < time.Second && !excused
 		if !rests && m.machine.host.pool.Load().Write(m.dataset, next.text, false) == nil {
-			l.writes = append(l.writes, next)
+			l.writes, l.count = append(l.writes, next), l.count+1
 		}
 	}
 }

@@ -126,6 +126,9 @@ func (w *world) powerOn(m *machine) {
 	if !m.on() {
 		m.boots, m.booted = m.boots+1, time.Now()
 		w.net.change(func() { w.net.powered[m.ip] = true })
+		if m.host != nil {
+			m.host.importPool()
+		}
 	}
 	if m.node != nil && m.node.process == nil {
 		m.node.due = time.Now()

@@ -18,19 +18,20 @@ const failoverLimit = 40 * time.Second
 
 var errUntrue = errors.New("an operator would not do that now")
 
-// specsOf returns the extra specs for the words readable or dr, and auto or manual.
-func specsOf(kind, failover string) map[string]string {
-	specs := map[string]string{"driver_handles_share_servers": "false", "replication_type": kind, "tarn:rpo": "10s"}
+// replicationSpecs returns the extra specs for the word auto or manual.
+func replicationSpecs(failover string) map[string]string {
+	specs := map[string]string{"tarn:rpo": "10s"}
 	if failover == "auto" {
 		specs["tarn:auto_failover"] = failoverLimit.String()
 	}
 	return specs
 }
 
-// createShare takes the share's name, its host, and the words of specsOf.
+// createShare takes the share's name, its host, readable or dr, and auto or manual.
 func (w *world) createShare(args []string) error {
-	name := args[0]
-	if _, err := ask(w, w.api.ShareTypes.CreateShareType, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specsOf(args[2], args[3])}); err != nil {
+	name, specs := args[0], replicationSpecs(args[3])
+	specs["driver_handles_share_servers"], specs["replication_type"] = "false", args[2]
+	if _, err := ask(w, w.api.ShareTypes.CreateShareType, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs}); err != nil {
 		return err
 	}
 	_, err := ask(w, w.api.Shares.CreateShare, &tarnv1.CreateShareRequest{Name: name, SizeGib: 1, ShareType: name, OnlyHost: args[1]})

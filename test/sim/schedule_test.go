@@ -96,8 +96,8 @@ func (w *world) take(s step) {
 	if w.wait(s.pause); w.verdict != nil {
 		return
 	}
-	named, all := func(e event) bool { return e.name == s.event }, slices.Concat(faults, calls)
-	i := slices.IndexFunc(all, named)
+	all := allEvents()
+	i := slices.IndexFunc(all, func(e event) bool { return e.name == s.event })
 	if i < 0 {
 		w.must(fmt.Errorf("there is no event %q", s.event))
 	}
@@ -107,6 +107,8 @@ func (w *world) take(s step) {
 	}
 	w.oracle.lookAtMachines()
 }
+
+func allEvents() []event { return slices.Concat(faults, calls, treeEvents) }
 
 // drawnSteps is the number of steps after those that make the shares.
 const drawnSteps = 14
@@ -118,7 +120,7 @@ func (c chooser) draw(yield func(step) bool) {
 			return
 		}
 	}
-	events := slices.DeleteFunc(slices.Concat(faults, calls), func(e event) bool {
+	events := slices.DeleteFunc(allEvents(), func(e event) bool {
 		return e.weight == 0 || e.name != "boot" && e.name != "off" && c.r.IntN(3) == 0
 	})
 	for range drawnSteps {
@@ -141,32 +143,50 @@ func (c chooser) nextStep(events []event) step {
 	return next
 }
 
-// firstSteps make one or two shares, with up to two copies at home.
-func (c chooser) firstSteps() (steps []step) {
-	add := func(event string, args ...string) { steps = append(steps, step{event: event, args: args}) }
-	for i, name := range []string{"a", "b"}[:pick(c.r, []int{1, 1, 2})] {
-		hosts := namesOf(c.hosts[:c.cluster.Hosts])
-		c.r.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
-		add("share", name, hosts[0], pick(c.r, []string{"readable", "readable", "dr"}), pick(c.r, []string{"auto", "manual"}))
-		add("allow", name, fmt.Sprintf("172.16.%d.0/24", i))
-		if c.cluster.Offsite {
-			add("copy", name, "box")
-		}
-		for _, host := range hosts[1:min(len(hosts), pick(c.r, []int{1, 2, 2, 3, 3}))] {
-			add("copy", name, host)
-		}
+// firstSteps make one or two shares, or a tree.
+func (c chooser) firstSteps() []step {
+	steps := c.shareSteps("a", c.tree)
+	if !c.tree && c.r.IntN(3) == 0 {
+		steps = append(steps, c.shareSteps("b", false)...)
 	}
 	if c.r.IntN(3) > 0 {
-		add("calm")
+		steps = append(steps, step{event: "calm"})
+	}
+	return steps
+}
+
+// shareSteps make a share with a client, up to two copies at home, and one on the off-site host. A tree has at least one copy.
+func (c chooser) shareSteps(name string, tree bool) (steps []step) {
+	add := func(event string, args ...string) { steps = append(steps, step{event: event, args: args}) }
+	hosts := namesOf(c.hosts[:c.cluster.Hosts])
+	c.r.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	copies := slices.Clone(hosts[1:min(len(hosts), pick(c.r, []int{1, 2, 2, 3, 3}))])
+	if c.cluster.Offsite {
+		copies = append(copies, "box")
+	}
+	failover := pick(c.r, []string{"auto", "manual"})
+	switch {
+	case !tree:
+		add("share", name, hosts[0], pick(c.r, []string{"readable", "readable", "dr"}), failover)
+	case len(copies) == 0:
+		add("tree", name, hosts[0], hosts[1], failover)
+	default:
+		add("tree", name, hosts[0], copies[0], failover)
+		copies = copies[1:]
+	}
+	add("allow", name, fmt.Sprintf("172.16.%d.0/24", name[0]))
+	for _, host := range copies {
+		add("copy", name, host)
 	}
 	return steps
 }
 
 // playSeed draws a schedule while it runs it.
-func playSeed(t *testing.T, seed uint64, trace io.Writer) (schedule, *verdict) {
+func playSeed(t *testing.T, seed uint64, tree bool, trace io.Writer) (schedule, *verdict) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	s := schedule{seed: seed, cluster: drawCluster(r)}
-	v := s.play(t, func(w *world) iter.Seq[step] { return chooser{w, r}.draw }, trace)
+	s.cluster.Offsite = s.cluster.Offsite || tree && s.cluster.Hosts == 1 // a tree needs a copy
+	v := s.play(t, func(w *world) iter.Seq[step] { return chooser{w, r, tree}.draw }, trace)
 	return s, v
 }
 

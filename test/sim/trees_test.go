@@ -1,0 +1,125 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+	"tarn/zfs/memzfs"
+)
+
+// treeEvents are a person's zfs commands on the host that serves a tree. Datasets are named without the pool.
+var treeEvents = []event{
+	{"tree", 0, nil, (*world).createTree},
+	{"zfs-create", 8, chooser.newDataset, (*world).zfsCreate},
+	{"zfs-rename", 8, chooser.datasetAndNewName, (*world).zfsRename},
+	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
+}
+
+// createTree takes the tree's name, its host, the host of its first copy, and auto or manual. It does what `tarn replicate -r` does.
+func (w *world) createTree(args []string) error {
+	name, pool := args[0], w.machine(args[1]).host.pool.Load()
+	for _, dataset := range []string{name, name + "/m", name + "/m/n"} {
+		w.must(createDataset(pool, dataset))
+	}
+	res := &tarnv1.ReplicateDatasetResponse{Request: &tarnv1.ReplicateDatasetRequest{
+		Dataset: poolName + "/" + name, FromHost: args[1], ToHost: args[2], Recursive: true, Keep: "1m:all",
+	}}
+	for range 20 {
+		next, err := ask(w, w.api.Shares.ReplicateDataset, res.GetRequest())
+		if res = next; err != nil {
+			return err
+		}
+		if res.GetReplica() != nil {
+			break
+		}
+		w.wait(time.Second)
+	}
+	_, err := ask(w, w.api.Shares.SetShareSpecs, &tarnv1.SetShareSpecsRequest{Id: res.GetShare().GetId(), ExtraSpecs: replicationSpecs(args[3])})
+	return err
+}
+
+func createDataset(pool *memzfs.Host, name string) error {
+	return pool.Create(context.Background(), poolName+"/"+name, map[string]string{zfs.PropCanMount: "on"}, false)
+}
+
+// serverOf returns the host that takes writes to a dataset of a share, or nil.
+func (w *world) serverOf(dataset string) *machine {
+	for _, m := range w.oracle.mounts {
+		if m.writable && m.dataset == poolName+"/"+dataset && !w.oracle.isExcused(m) {
+			return m.machine
+		}
+	}
+	return nil
+}
+
+// changeTree runs a command on the host that serves the tree of a dataset.
+func (w *world) changeTree(dataset string, command func(context.Context, *memzfs.Host) error) error {
+	root, _, _ := strings.Cut(dataset, "/")
+	m := w.serverOf(root)
+	if m == nil {
+		return errUntrue
+	}
+	w.oracle.service.forget(m)
+	return command(context.Background(), m.host.pool.Load())
+}
+
+func (w *world) zfsCreate(args []string) error {
+	return w.changeTree(args[0], func(_ context.Context, pool *memzfs.Host) error { return createDataset(pool, args[0]) })
+}
+
+func (w *world) zfsRename(args []string) error {
+	return w.changeTree(args[0], func(ctx context.Context, pool *memzfs.Host) error {
+		return pool.Rename(ctx, poolName+"/"+args[0], poolName+"/"+args[1])
+	})
+}
+
+func (w *world) zfsDestroy(args []string) error {
+	return w.changeTree(args[0], func(ctx context.Context, pool *memzfs.Host) error {
+		doomed := pool.PeekTree(poolName + "/" + args[0])
+		if err := pool.DestroyTree(ctx, poolName+"/"+args[0]); err != nil {
+			return err
+		}
+		for _, d := range doomed {
+			w.oracle.ledgerOf(d.Local("tarn:share")).writes = nil
+		}
+		return nil
+	})
+}
+
+// datasets returns the names of the datasets in the trees that are served, each root first.
+func (c chooser) datasets() (names []string) {
+	for _, s := range c.oracle.shares() {
+		if m := c.serverOf(s.GetName()); m != nil {
+			for _, d := range m.host.pool.Load().PeekTree(poolName + "/" + s.GetName()) {
+				names = append(names, strings.TrimPrefix(d.Name, poolName+"/"))
+			}
+		}
+	}
+	return names
+}
+
+func (c chooser) newDataset() []string {
+	if parents := c.datasets(); len(parents) > 0 {
+		return []string{fmt.Sprintf("%s/%c", pick(c.r, parents), pick(c.r, []rune("mnop")))}
+	}
+	return nil
+}
+
+func (c chooser) datasetBelowRoot() []string {
+	if names := slices.DeleteFunc(c.datasets(), func(name string) bool { return !strings.Contains(name, "/") }); len(names) > 0 {
+		return []string{pick(c.r, names)}
+	}
+	return nil
+}
+
+func (c chooser) datasetAndNewName() []string {
+	if old := c.datasetBelowRoot(); old != nil {
+		return append(old, c.newDataset()...)
+	}
+	return nil
+}
