@@ -68,6 +68,19 @@ func (t *tally) hasOtherServer(r *tarnv1.Replica) bool {
 	return false
 }
 
+const noPlaceRunbook = "tarn runbook share-without-a-copy"
+
+// hasPlaceForCopy reports whether any host but that of r takes new replicas.
+func (t *tally) hasPlaceForCopy(r *tarnv1.Replica) bool {
+	for h := range t.View.Hosts() {
+		takes := h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED && !h.GetEvacuated()
+		if takes && h.GetId() != r.GetHostId() && !h.GetOffsite() {
+			return true
+		}
+	}
+	return false
+}
+
 func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarnv1.Replica) {
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s), command: "tarn replica create " + s.GetId() + " --wait"}
 	switch {
@@ -87,6 +100,9 @@ func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarn
 			f.command += " --backup"
 		}
 		t.addProblem(f, "%s has no copy: `tarn replicate` has not finished. Run `%s` to go on.", t.shareText(s), f.command)
+	case len(copies) == 0 && !t.hasPlaceForCopy(owner):
+		f.command = noPlaceRunbook
+		t.addProblem(f, "%s has no copy, and no other host can get one. Add or enable a host: see `%s`.", t.shareText(s), f.command)
 	case len(copies) == 0:
 		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))
 	case raftfsm.Mirrored(s):
@@ -111,6 +127,9 @@ func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, cop
 	}
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: since, command: "tarn replica create " + s.GetId() + " --wait"}
 	advice := fmt.Sprintf("Run `tarn replica create %s --wait`, or `tarn share set %[1]s --spec tarn:replicas=1` if it needs none", t.shareRef(s))
+	if !t.hasPlaceForCopy(owner) {
+		f.command, advice = noPlaceRunbook, "No other host can get one: see `"+noPlaceRunbook+"`"
+	}
 	if raftfsm.IsMember(s) {
 		f.command = "tarn group show " + s.GetGroupId()
 		advice = "Run `" + f.command + "` to see why"
