@@ -128,7 +128,7 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	if a.ring, err = newRing(cfg, peers, a.storage, a.registry, counters, news); err != nil {
 		return err
 	}
-	if a.renewer, err = newRenewer(cfg, peers); err != nil {
+	if a.renewer, err = newRenewer(cfg, peers, a.lease); err != nil {
 		return err
 	}
 	places, err := openPlaces(cfg, a.storage.Storage, a.workers)
@@ -138,9 +138,11 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	a.trees, a.pools.orphans.Places = &trees{cfg: cfg, storage: a.storage.Storage, workers: a.workers, places: places, pools: a.pools.inventories}, places
 	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers, places, a.trees}).answer, news)
 	a.lease.saved.confirmed, a.lease.poolLost = reports.resend, a.pools.lost
+	saved := &savedAssignments{workers: a.workers, changed: make(signal, 1)}
+	a.lease.pledger.loadPledged(filepath.Join(cfg.DataDir, pledgedFile), saved.load)
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
-		clients: &a.nfs.clients, offsite: a.offsite,
+		clients: &a.nfs.clients, offsite: a.offsite, saved: saved,
 	}
 	factory, err := newWorkerFactory(cfg, a.storage, places, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
 	a.workers.factory, factory.offsite, a.turns = factory, a.offsite, &factory.turns
@@ -150,7 +152,7 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	}
 	a.follower = &follower{
 		control: a.control, host: host, held: held, lease: a.lease, reports: reports, workers: a.workers, purges: a.pools.purges, live: a.liveness, log: cfg.Logger,
-		offsite: a.offsite, saved: &savedAssignments{workers: a.workers, changed: make(signal, 1)},
+		offsite: a.offsite, saved: saved,
 	}
 	metrics.RegisterLocal(a.registry, a.local)
 	return err

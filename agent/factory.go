@@ -142,6 +142,7 @@ func (f *workerFactory) failed() { f.counters.WorkerRestarts.WithLabelValues("er
 func (f *workerFactory) left(as *tarnv1.Assignment) {
 	f.lease.Forget(as.GetReplicaId())
 	f.lease.pledger.forget(as.GetReplicaId())
+	f.lease.saved.forget(as.GetReplicaId())
 	f.order.forget(as.GetReplicaId())
 	f.reports.forget(as.GetReplicaId())
 	f.counters.Forget(as.GetShareId(), as.GetReplicaId())

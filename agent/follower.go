@@ -95,20 +95,23 @@ func (f *follower) begin(ctx context.Context) error {
 // workAlone resumes the saved work unless a leader has refused this agent. Rights from an earlier boot wait for the
 // length of a lease, since the network and the nodes may still be starting.
 func (f *follower) workAlone(ctx context.Context) {
-	leases, rights, rejected := f.lease.cfg.Lease, f.lease.resumed, &f.lease.pledger.rejected
-	if loop.Sleep(ctx, leases.Renew/2) != nil || rejected.Load() && len(rights) == 0 {
+	leases, rights, begun := f.lease.cfg.Lease, f.lease.resumed, time.Now()
+	if loop.Sleep(ctx, leases.Renew/2) != nil {
 		return
 	}
-	f.resume(rights)
-	if loop.Sleep(ctx, leases.Duration) == nil && !rejected.Load() {
-		if woken := f.lease.saved.wake(true); len(woken) > 0 {
-			f.resume(append(woken, rights...))
-		}
+	if !f.lease.pledger.rejected.Load() || len(rights) > 0 {
+		f.resume(rights)
 	}
-	for range loop.Ticks(ctx, leases.Renew) {
+	for range loop.Ticks(ctx, leases.Renew/2) {
+		if time.Since(begun) > leases.Duration && f.lease.isAlone(f.host.peers.material.NotAfter()) {
+			if woken := f.lease.saved.wake(true); len(woken) > 0 {
+				f.resume(append(woken, rights...))
+			}
+		}
 		// A clone must not go on pulling in the original's name. Its workers first get the time to unmount.
 		if f.lease.refusedForGood() && f.lease.Count() == 0 && loop.Sleep(ctx, leases.Duration) == nil {
 			f.workers.apply(assigned.Change{Whole: true})
+			f.saved.changed.send()
 			return
 		}
 	}

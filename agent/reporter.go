@@ -33,6 +33,7 @@ type reporter struct {
 	live      *liveness
 	clients   *connections
 	offsite   *offsiteHost // nil unless the host is off-site
+	saved     *savedAssignments
 	leader    leadersReports
 	// mends is set once a report had text that is not UTF-8, such as a path in an error of ZFS.
 	mends bool
@@ -94,6 +95,8 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.FenceFailure, req.SystemDisk = r.lease.fenceFailure(), sysdisk.Look(r.cfg.DataDir)
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
+	r.lease.saved.rules.holdBack(req.GetReplicas())
+	r.saved.rules.holdBack(req.GetReplicas())
 	r.lease.addPledges(req.GetReplicas())
 	r.leader.abridge(req, time.Now(), r.lease.workers.assignment)
 	if full {

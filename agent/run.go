@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -127,7 +128,7 @@ func (a *Agent) work(ctx context.Context) error {
 	a.workers.begin(ctx)
 	group.Go(func() error {
 		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.dismissClients,
-			a.trees.run, a.offsite.run, a.workers.noteNames, a.follower.saved.run, a.serveLocalView)
+			a.trees.run, a.offsite.run, a.workers.noteNames, a.saveAssignments, a.savePledged, a.serveLocalView)
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx); err != nil {
@@ -139,6 +140,14 @@ func (a *Agent) work(ctx context.Context) error {
 	// Wait for the workers only now, when the follower can no longer start new ones.
 	a.workers.wait()
 	return err
+}
+
+func (a *Agent) saveAssignments(ctx context.Context) error {
+	return a.follower.saved.run(ctx, a.reporter.reports.resend)
+}
+
+func (a *Agent) savePledged(ctx context.Context) error {
+	return a.lease.pledger.keepPledged(ctx, filepath.Join(a.cfg.DataDir, pledgedFile), a.workers.assignments, a.cfg.Logger)
 }
 
 // end saves the rights to write for the next agent process at a restart, and otherwise unexports and

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"tarn/internal/durable"
@@ -22,11 +24,15 @@ import (
 // leader answers.
 const assignmentsFile = "assignments"
 
+// bootField is a field number that AssignmentsResponse does not have. In assignmentsFile it carries Config.Machine.
+const bootField = 100_000
+
 // savedAssignments keeps assignmentsFile.
 type savedAssignments struct {
 	workers *workers
 	changed signal
 	sum     [sha256.Size]byte // of the file
+	rules   savedRules
 }
 
 func (s *savedAssignments) file() string {
@@ -53,8 +59,9 @@ func withoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
 	return as
 }
 
-// run saves the assignments after each change until ctx ends, and spends at most a twentieth of the time on it.
-func (s *savedAssignments) run(ctx context.Context) error {
+// run saves the assignments after each change until ctx ends, and spends at most a twentieth of the time on it. It calls
+// confirmed with each replica whose new access rules are saved.
+func (s *savedAssignments) run(ctx context.Context, confirmed func(replicaID string)) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -64,28 +71,44 @@ func (s *savedAssignments) run(ctx context.Context) error {
 			return nil
 		case <-s.changed:
 		}
-		begun := time.Now()
-		s.save()
+		begun, all := time.Now(), s.workers.assignments()
+		if s.save() {
+			s.rules.note(all, confirmed)
+		} else {
+			_ = loop.Sleep(ctx, loop.LongestBackoff)
+			s.changed.send()
+		}
 		_ = loop.Sleep(ctx, max(gatherFactor*time.Since(begun), 5*coalesce))
 	}
 }
 
-// save removes the file if it cannot replace it: its retention policies and access rules may be outdated.
-func (s *savedAssignments) save() {
+// save removes the file if it cannot replace it: its retention policies and access rules may be outdated. It
+// reports whether the old file is gone.
+func (s *savedAssignments) save() (replaced bool) {
 	all := resumable(s.workers.assignments())
 	slices.SortFunc(all, func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(&tarnv1.AssignmentsResponse{Assignments: all})
+	wire = append(wire, s.boot()...)
 	sum := sha256.Sum256(wire)
 	if err == nil && sum != s.sum {
 		err = durable.Replace(s.file(), append(sum[:], wire...))
 	}
-	if s.sum = sum; err != nil {
-		clear(s.sum[:])
-		s.workers.log.Warn("after a restart the agent would wait for the control plane", "err", errors.Join(err, os.RemoveAll(s.file())))
+	if s.sum = sum; err == nil {
+		return true
 	}
+	clear(s.sum[:])
+	stays := os.RemoveAll(s.file())
+	s.workers.log.Warn("the assignments are not saved for the next agent", "err", errors.Join(err, stays))
+	return stays == nil
 }
 
-// load returns the saved assignments, or none if the file is missing or damaged.
+// boot returns the encoded bootField of this boot.
+func (s *savedAssignments) boot() []byte {
+	return protowire.AppendString(protowire.AppendTag(nil, bootField, protowire.BytesType), s.workers.cfg.Machine)
+}
+
+// load returns the saved assignments, or none if the file is missing or damaged. Those of an earlier boot are suspended: their
+// clients may have been denied since.
 func (s *savedAssignments) load() []*tarnv1.Assignment {
 	text, err := os.ReadFile(s.file())
 	saved := &tarnv1.AssignmentsResponse{}
@@ -101,6 +124,9 @@ func (s *savedAssignments) load() []*tarnv1.Assignment {
 	if err != nil {
 		s.workers.log.Warn("the saved assignments are damaged, and are ignored: copies and backups wait for the control plane", "file", s.file(), "err", err)
 		return nil
+	}
+	for _, as := range saved.GetAssignments() {
+		as.Suspended = !bytes.HasSuffix(text, s.boot()) || s.workers.cfg.Machine == ""
 	}
 	return saved.GetAssignments()
 }

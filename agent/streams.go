@@ -42,7 +42,7 @@ func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools
 	}
 	s.server, err = stream.NewServer(stream.Config{
 		Engine: storage, Board: pools.board, PeerID: peers.hostID, Logger: cfg.Logger, Door: s.door, Tickets: &lease.tickets,
-		Authorize: workers.authorize, Listed: cfg.unlessMarked(pools.listed), Can: storage.streamFlags,
+		Authorize: lease.authorize, Listed: cfg.unlessMarked(pools.listed), Can: storage.streamFlags,
 		StallTimeout: cfg.Stream.StallTimeout, MaxStreams: cfg.Stream.MaxStreams,
 		Sent: func(share, replica string, n int64) {
 			counters.TransferBytes.WithLabelValues(share, replica, "send").Add(float64(n))

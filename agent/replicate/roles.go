@@ -213,7 +213,7 @@ func (s *state) rebaseTo(common *zfs.GUID) action {
 // readable, copy the share's properties, and pull.
 func followRules(s *state) []rule {
 	differs := len(s.differing()) > 0
-	show := s.readable() && !s.locked() && !differs && !s.unclaimed() && !s.offPath()
+	show := s.readable() && !s.a.GetSuspended() && !s.locked() && !differs && !s.unclaimed() && !s.offPath()
 	return []rule{
 		may(len(s.unnoted()) > 0, do(doNote)),
 		may(s.hasMountUnit(), do(doDropMountUnit)),

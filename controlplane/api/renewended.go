@@ -63,7 +63,7 @@ func (s *joins) checkReturn(ctx context.Context, id string, ended time.Time) (er
 	why := "its certificate ended at " + ended.Format(time.RFC3339)
 	switch last := h.GetCertificateEndsAt(); {
 	case !member || v.Revoked(id):
-		return gate.Denied("host %s was removed or revoked", id)
+		return gate.Revoked("host %s was removed or revoked", id)
 	case heard && seen.At.After(ended) && seen.CertificateEnds.AsTime().After(ended):
 		return gate.Denied("host %s has a newer certificate", id)
 	case own && !(h.GetState() == tarnv1.HostState_HOST_STATE_UP && last.AsTime().After(time.Now())):

@@ -168,12 +168,20 @@ func publishes(msg any) bool {
 }
 
 // deniedError is a lack of permission. Its text names the rule that forbids the request.
-type deniedError struct{ rule string }
+type deniedError struct {
+	rule    string
+	revoked bool // the caller's identity has ended for good
+}
 
 // Error implements error.
 func (e *deniedError) Error() string { return e.rule }
 
 // Denied returns the error for a request that this caller may not make. The text names the rule.
 func Denied(format string, args ...any) error {
-	return &deniedError{fmt.Sprintf(format, args...)}
+	return &deniedError{rule: fmt.Sprintf(format, args...)}
+}
+
+// Revoked is Denied for a caller whose identity has ended for good.
+func Revoked(format string, args ...any) error {
+	return &deniedError{rule: fmt.Sprintf(format, args...), revoked: true}
 }

@@ -27,6 +27,9 @@ func ToConnect(err error, requestID string) *connect.Error {
 		return withViolations(bad.Violations, bad)
 	}
 	if no, ok := errors.AsType[*deniedError](err); ok {
+		if no.revoked {
+			return withDetail(connect.CodePermissionDenied, no, &tarnv1.IdentityRevoked{})
+		}
 		return connect.NewError(connect.CodePermissionDenied, no)
 	}
 	if refused, ok := errors.AsType[*raftfsm.Error](err); ok {
