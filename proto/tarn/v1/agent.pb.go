@@ -720,7 +720,7 @@ type Assignment struct {
 	// With role DELETING: keep the dataset as a divergent copy instead of destroying it.
 	SetAside bool `protobuf:"varint,301,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
 	// For a writable share: no client may be served, since the state was restored from a backup and may
-	// name the wrong members.
+	// name the wrong members. An agent also sets it for the copies that it resumes after a boot.
 	Suspended bool `protobuf:"varint,302,opt,name=suspended,proto3" json:"suspended,omitempty"`
 	// Replica.dataset and Share.path of a replica in place.
 	Dataset string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
@@ -5736,7 +5736,7 @@ type PledgeTerms struct {
 	ReplicaId string `protobuf:"bytes,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	// The copies that all have to pledge, without their addresses.
 	Copies []*Source `protobuf:"bytes,3,rep,name=copies,proto3" json:"copies,omitempty"`
-	// The standing right outlasts a reboot.
+	// The standing right outlasts a reboot, unless the host has ever sent the share to another host at home.
 	AfterBoot     bool `protobuf:"varint,4,opt,name=after_boot,json=afterBoot,proto3" json:"after_boot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5867,8 +5867,8 @@ type PledgeReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Of an owner: each PledgeTerms.version under which a right still runs or is saved.
 	Versions []string `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// Of a copy: the time since its last pledge, or else since the start of its agent. Unset once the pledge has ended and
-	// the copy has newer data.
+	// Of a copy: the time since its last pledge, or since the start of its agent if an earlier one has given that. Unset
+	// once the pledge has ended and the copy has newer data.
 	Ago *durationpb.Duration `protobuf:"bytes,2,opt,name=ago,proto3" json:"ago,omitempty"`
 	// The last pledge has not ended.
 	Runs bool `protobuf:"varint,3,opt,name=runs,proto3" json:"runs,omitempty"`

@@ -394,7 +394,9 @@ type PreviewFailoverResponse struct {
 	// Set for a zone, in place of host_id and host_name. silent is then true if any of its hosts is.
 	Zone string `protobuf:"bytes,440,opt,name=zone,proto3" json:"zone,omitempty"`
 	// For a zone with hosts that are not silent: the longest time since one of those was heard of.
-	UnheardFor    *durationpb.Duration `protobuf:"bytes,441,opt,name=unheard_for,json=unheardFor,proto3" json:"unheard_for,omitempty"`
+	UnheardFor *durationpb.Duration `protobuf:"bytes,441,opt,name=unheard_for,json=unheardFor,proto3" json:"unheard_for,omitempty"`
+	// The silent hosts that accept connections, and so are not off.
+	SignsOfLife   []*SignOfLife `protobuf:"bytes,520,rep,name=signs_of_life,json=signsOfLife,proto3" json:"signs_of_life,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -495,6 +497,13 @@ func (x *PreviewFailoverResponse) GetZone() string {
 func (x *PreviewFailoverResponse) GetUnheardFor() *durationpb.Duration {
 	if x != nil {
 		return x.UnheardFor
+	}
+	return nil
+}
+
+func (x *PreviewFailoverResponse) GetSignsOfLife() []*SignOfLife {
+	if x != nil {
+		return x.SignsOfLife
 	}
 	return nil
 }
@@ -1731,12 +1740,14 @@ func (x *ClusterStatus) GetSharesServedInIsolation() int32 {
 }
 
 type RaftServer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Voter         bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
-	Leader        bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
-	LastContact   *durationpb.Duration   `protobuf:"bytes,5,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address     string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Voter       bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
+	Leader      bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
+	LastContact *durationpb.Duration   `protobuf:"bytes,5,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
+	// Output only: the release that the node runs, as the leader last heard it. Empty if that is unknown.
+	Version       string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1804,6 +1815,13 @@ func (x *RaftServer) GetLastContact() *durationpb.Duration {
 		return x.LastContact
 	}
 	return nil
+}
+
+func (x *RaftServer) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
 }
 
 type ListRaftServersRequest struct {
@@ -4058,8 +4076,12 @@ type OtherNode struct {
 	// The declaration was made before this machine last booted. Nothing is served until the peer answers
 	// or the declaration is repeated.
 	SaidBeforeBoot bool `protobuf:"varint,6,opt,name=said_before_boot,json=saidBeforeBoot,proto3" json:"said_before_boot,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Set if the peer is silent, although its server accepts connections.
+	SignOfLife *SignOfLife `protobuf:"bytes,7,opt,name=sign_of_life,json=signOfLife,proto3" json:"sign_of_life,omitempty"`
+	// The peer is silent, and another node of the cluster answers at its address.
+	Replaced      bool `protobuf:"varint,8,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OtherNode) Reset() {
@@ -4134,12 +4156,28 @@ func (x *OtherNode) GetSaidBeforeBoot() bool {
 	return false
 }
 
+func (x *OtherNode) GetSignOfLife() *SignOfLife {
+	if x != nil {
+		return x.SignOfLife
+	}
+	return nil
+}
+
+func (x *OtherNode) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
+}
+
 type TakeOverRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Names of servers that are off. One of them has to be OtherNode.name.
-	Off           []string `protobuf:"bytes,1,rep,name=off,proto3" json:"off,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Off []string `protobuf:"bytes,1,rep,name=off,proto3" json:"off,omitempty"`
+	// Go on although one of these servers accepts connections, as when another machine has its address.
+	IgnoreOpenPort bool `protobuf:"varint,2,opt,name=ignore_open_port,json=ignoreOpenPort,proto3" json:"ignore_open_port,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TakeOverRequest) Reset() {
@@ -4177,6 +4215,13 @@ func (x *TakeOverRequest) GetOff() []string {
 		return x.Off
 	}
 	return nil
+}
+
+func (x *TakeOverRequest) GetIgnoreOpenPort() bool {
+	if x != nil {
+		return x.IgnoreOpenPort
+	}
+	return false
 }
 
 type RenewEndedRequest struct {
@@ -4264,7 +4309,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\adry_run\x18\x8f\x02 \x01(\bR\x06dryRun\"=\n" +
 	"\x16PreviewFailoverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x13\n" +
-	"\x04zone\x18\xb8\x03 \x01(\tR\x04zone\"\xbb\x03\n" +
+	"\x04zone\x18\xb8\x03 \x01(\tR\x04zone\"\xf5\x03\n" +
 	"\x17PreviewFailoverResponse\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1b\n" +
 	"\thost_name\x18\x02 \x01(\tR\bhostName\x12\x16\n" +
@@ -4279,7 +4324,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"lost_pools\x18\x8e\x02 \x03(\tR\tlostPools\x12\x13\n" +
 	"\x04zone\x18\xb8\x03 \x01(\tR\x04zone\x12;\n" +
 	"\vunheard_for\x18\xb9\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"unheardFor\"\xf0\x03\n" +
+	"unheardFor\x128\n" +
+	"\rsigns_of_life\x18\x88\x04 \x03(\v2\x13.tarn.v1.SignOfLifeR\vsignsOfLife\"\xf0\x03\n" +
 	"\rShareFailover\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +
@@ -4403,14 +4449,15 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x04node\x18\xf0\x01 \x01(\v2\x14.tarn.v1.ControlNodeR\x04node\x12\x1e\n" +
 	"\n" +
 	"third_vote\x18\xf1\x01 \x01(\bR\tthirdVote\x12<\n" +
-	"\x1ashares_served_in_isolation\x18\xf2\x01 \x01(\x05R\x17sharesServedInIsolation\"\xa2\x01\n" +
+	"\x1ashares_served_in_isolation\x18\xf2\x01 \x01(\x05R\x17sharesServedInIsolation\"\xbc\x01\n" +
 	"\n" +
 	"RaftServer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05voter\x18\x03 \x01(\bR\x05voter\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\bR\x06leader\x12<\n" +
-	"\flast_contact\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vlastContact\"\x18\n" +
+	"\flast_contact\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vlastContact\x12\x18\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\x18\n" +
 	"\x16ListRaftServersRequest\"^\n" +
 	"\x17ListRaftServersResponse\x12-\n" +
 	"\aservers\x18\x01 \x03(\v2\x13.tarn.v1.RaftServerR\aservers\x12\x14\n" +
@@ -4580,16 +4627,20 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x13.tarn.v1.RaftServerR\amembers\x12\x1b\n" +
 	"\twaits_for\x18\x05 \x01(\tR\bwaitsFor\x12(\n" +
 	"\x05other\x18\x06 \x01(\v2\x12.tarn.v1.OtherNodeR\x05other\x12\x1c\n" +
-	"\tunreached\x18\a \x03(\tR\tunreached\"\xc7\x01\n" +
+	"\tunreached\x18\a \x03(\tR\tunreached\"\x9a\x02\n" +
 	"\tOtherNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06silent\x18\x04 \x01(\bR\x06silent\x12:\n" +
 	"\vsaid_off_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tsaidOffAt\x12(\n" +
-	"\x10said_before_boot\x18\x06 \x01(\bR\x0esaidBeforeBoot\"#\n" +
+	"\x10said_before_boot\x18\x06 \x01(\bR\x0esaidBeforeBoot\x125\n" +
+	"\fsign_of_life\x18\a \x01(\v2\x13.tarn.v1.SignOfLifeR\n" +
+	"signOfLife\x12\x1a\n" +
+	"\breplaced\x18\b \x01(\bR\breplaced\"M\n" +
 	"\x0fTakeOverRequest\x12\x10\n" +
-	"\x03off\x18\x01 \x03(\tR\x03off\"e\n" +
+	"\x03off\x18\x01 \x03(\tR\x03off\x12(\n" +
+	"\x10ignore_open_port\x18\x02 \x01(\bR\x0eignoreOpenPort\"e\n" +
 	"\x11RenewEndedRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12\x1c\n" +
@@ -4739,29 +4790,30 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*Host)(nil),                          // 60: tarn.v1.Host
 	(*durationpb.Duration)(nil),           // 61: google.protobuf.Duration
 	(MissingProof)(0),                     // 62: tarn.v1.MissingProof
-	(*LossReport)(nil),                    // 63: tarn.v1.LossReport
-	(WaitReason)(0),                       // 64: tarn.v1.WaitReason
-	(*Pool)(nil),                          // 65: tarn.v1.Pool
-	(HostAdminState)(0),                   // 66: tarn.v1.HostAdminState
-	(*AvailabilityZone)(nil),              // 67: tarn.v1.AvailabilityZone
-	(*Problem)(nil),                       // 68: tarn.v1.Problem
-	(*ProblemCount)(nil),                  // 69: tarn.v1.ProblemCount
-	(*timestamppb.Timestamp)(nil),         // 70: google.protobuf.Timestamp
-	(*AuditRecord)(nil),                   // 71: tarn.v1.AuditRecord
-	(*AuditLink)(nil),                     // 72: tarn.v1.AuditLink
-	(*User)(nil),                          // 73: tarn.v1.User
-	(*OverdueBackup)(nil),                 // 74: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),                   // 75: tarn.v1.DiskTrouble
-	(*GossipKeyring)(nil),                 // 76: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 77: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 78: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 79: tarn.v1.GetRequest
-	(*MoveSharesRequest)(nil),             // 80: tarn.v1.MoveSharesRequest
-	(*ListZonesRequest)(nil),              // 81: tarn.v1.ListZonesRequest
-	(*MoveSharesResponse)(nil),            // 82: tarn.v1.MoveSharesResponse
-	(*Empty)(nil),                         // 83: tarn.v1.Empty
-	(*ListZonesResponse)(nil),             // 84: tarn.v1.ListZonesResponse
-	(*GossipKeys)(nil),                    // 85: tarn.v1.GossipKeys
+	(*SignOfLife)(nil),                    // 63: tarn.v1.SignOfLife
+	(*LossReport)(nil),                    // 64: tarn.v1.LossReport
+	(WaitReason)(0),                       // 65: tarn.v1.WaitReason
+	(*Pool)(nil),                          // 66: tarn.v1.Pool
+	(HostAdminState)(0),                   // 67: tarn.v1.HostAdminState
+	(*AvailabilityZone)(nil),              // 68: tarn.v1.AvailabilityZone
+	(*Problem)(nil),                       // 69: tarn.v1.Problem
+	(*ProblemCount)(nil),                  // 70: tarn.v1.ProblemCount
+	(*timestamppb.Timestamp)(nil),         // 71: google.protobuf.Timestamp
+	(*AuditRecord)(nil),                   // 72: tarn.v1.AuditRecord
+	(*AuditLink)(nil),                     // 73: tarn.v1.AuditLink
+	(*User)(nil),                          // 74: tarn.v1.User
+	(*OverdueBackup)(nil),                 // 75: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),                   // 76: tarn.v1.DiskTrouble
+	(*GossipKeyring)(nil),                 // 77: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 78: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 79: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 80: tarn.v1.GetRequest
+	(*MoveSharesRequest)(nil),             // 81: tarn.v1.MoveSharesRequest
+	(*ListZonesRequest)(nil),              // 82: tarn.v1.ListZonesRequest
+	(*MoveSharesResponse)(nil),            // 83: tarn.v1.MoveSharesResponse
+	(*Empty)(nil),                         // 84: tarn.v1.Empty
+	(*ListZonesResponse)(nil),             // 85: tarn.v1.ListZonesResponse
+	(*GossipKeys)(nil),                    // 86: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
 	58,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
@@ -4773,147 +4825,149 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	62,  // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
 	6,   // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
 	61,  // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
-	0,   // 9: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
-	61,  // 10: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	63,  // 11: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	64,  // 12: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
-	61,  // 13: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
-	8,   // 14: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
-	5,   // 15: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
-	8,   // 16: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
-	57,  // 17: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
-	58,  // 18: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
-	14,  // 19: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	65,  // 20: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	59,  // 21: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	66,  // 22: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	58,  // 23: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	67,  // 24: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	58,  // 25: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
-	19,  // 26: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	61,  // 27: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	68,  // 28: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
-	69,  // 29: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
-	61,  // 30: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	53,  // 31: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	61,  // 32: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	19,  // 33: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	61,  // 34: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	70,  // 35: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	58,  // 36: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	71,  // 37: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	72,  // 38: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	61,  // 39: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	61,  // 40: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	61,  // 41: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
-	58,  // 42: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	34,  // 43: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	70,  // 44: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	70,  // 45: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	73,  // 46: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	58,  // 47: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	73,  // 48: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	19,  // 49: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	19,  // 50: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	19,  // 51: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	70,  // 52: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
-	74,  // 53: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	75,  // 54: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
-	76,  // 55: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	77,  // 56: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	78,  // 57: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	76,  // 58: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	70,  // 59: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	19,  // 60: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	54,  // 61: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	70,  // 62: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	79,  // 63: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,   // 64: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	79,  // 65: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,   // 66: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,   // 67: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,   // 68: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,   // 69: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	7,   // 70: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	80,  // 71: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	80,  // 72: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	80,  // 73: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
-	10,  // 74: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	79,  // 75: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11,  // 76: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
-	12,  // 77: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	15,  // 78: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	81,  // 79: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	17,  // 80: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	20,  // 81: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	22,  // 82: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	23,  // 83: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	24,  // 84: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	32,  // 85: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	79,  // 86: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	26,  // 87: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	28,  // 88: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	30,  // 89: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	39,  // 90: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	31,  // 91: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	35,  // 92: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	38,  // 93: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	41,  // 94: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	42,  // 95: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	44,  // 96: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	45,  // 97: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	46,  // 98: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	52,  // 99: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	55,  // 100: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	48,  // 101: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	49,  // 102: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	56,  // 103: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	60,  // 104: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 105: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	60,  // 106: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	60,  // 107: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	60,  // 108: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 109: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 110: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 111: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	82,  // 112: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	82,  // 113: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	82,  // 114: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	60,  // 115: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	83,  // 116: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	83,  // 117: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
-	13,  // 118: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	16,  // 119: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	84,  // 120: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	18,  // 121: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	21,  // 122: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 123: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 124: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	25,  // 125: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	33,  // 126: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	83,  // 127: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	27,  // 128: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	29,  // 129: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	37,  // 130: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	40,  // 131: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	37,  // 132: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	36,  // 133: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	73,  // 134: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	73,  // 135: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	43,  // 136: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	85,  // 137: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	85,  // 138: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	47,  // 139: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	53,  // 140: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	53,  // 141: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	51,  // 142: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	50,  // 143: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	50,  // 144: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	104, // [104:145] is the sub-list for method output_type
-	63,  // [63:104] is the sub-list for method input_type
-	63,  // [63:63] is the sub-list for extension type_name
-	63,  // [63:63] is the sub-list for extension extendee
-	0,   // [0:63] is the sub-list for field type_name
+	63,  // 9: tarn.v1.PreviewFailoverResponse.signs_of_life:type_name -> tarn.v1.SignOfLife
+	0,   // 10: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
+	61,  // 11: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	64,  // 12: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	65,  // 13: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
+	61,  // 14: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
+	8,   // 15: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
+	5,   // 16: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
+	8,   // 17: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
+	57,  // 18: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
+	58,  // 19: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	14,  // 20: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
+	66,  // 21: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	59,  // 22: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	67,  // 23: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	58,  // 24: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	68,  // 25: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	58,  // 26: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	19,  // 27: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
+	61,  // 28: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	69,  // 29: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	70,  // 30: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	61,  // 31: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	53,  // 32: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	61,  // 33: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	19,  // 34: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	61,  // 35: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	71,  // 36: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	58,  // 37: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	72,  // 38: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	73,  // 39: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	61,  // 40: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	61,  // 41: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	61,  // 42: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
+	58,  // 43: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	34,  // 44: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	71,  // 45: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	71,  // 46: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	74,  // 47: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	58,  // 48: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	74,  // 49: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	19,  // 50: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	19,  // 51: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	19,  // 52: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	71,  // 53: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
+	75,  // 54: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	76,  // 55: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
+	77,  // 56: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	78,  // 57: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	79,  // 58: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	77,  // 59: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	71,  // 60: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	19,  // 61: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	54,  // 62: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	71,  // 63: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	63,  // 64: tarn.v1.OtherNode.sign_of_life:type_name -> tarn.v1.SignOfLife
+	80,  // 65: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,   // 66: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	80,  // 67: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,   // 68: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,   // 69: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,   // 70: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,   // 71: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,   // 72: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	81,  // 73: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	81,  // 74: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	81,  // 75: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10,  // 76: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	80,  // 77: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 78: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
+	12,  // 79: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	15,  // 80: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	82,  // 81: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	17,  // 82: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	20,  // 83: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	22,  // 84: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	23,  // 85: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	24,  // 86: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	32,  // 87: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	80,  // 88: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	26,  // 89: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	28,  // 90: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	30,  // 91: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	39,  // 92: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	31,  // 93: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	35,  // 94: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	38,  // 95: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	41,  // 96: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	42,  // 97: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	44,  // 98: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	45,  // 99: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	46,  // 100: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	52,  // 101: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	55,  // 102: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	48,  // 103: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	49,  // 104: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	56,  // 105: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	60,  // 106: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 107: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	60,  // 108: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	60,  // 109: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	60,  // 110: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 111: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 112: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 113: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	83,  // 114: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	83,  // 115: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	83,  // 116: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	60,  // 117: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	84,  // 118: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	84,  // 119: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
+	13,  // 120: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	16,  // 121: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	85,  // 122: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	18,  // 123: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	21,  // 124: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 125: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 126: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	25,  // 127: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	33,  // 128: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	84,  // 129: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	27,  // 130: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	29,  // 131: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	37,  // 132: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	40,  // 133: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	37,  // 134: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	36,  // 135: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	74,  // 136: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	74,  // 137: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	43,  // 138: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	86,  // 139: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	86,  // 140: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	47,  // 141: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	53,  // 142: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	53,  // 143: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	51,  // 144: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	50,  // 145: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	50,  // 146: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	106, // [106:147] is the sub-list for method output_type
+	65,  // [65:106] is the sub-list for method input_type
+	65,  // [65:65] is the sub-list for extension type_name
+	65,  // [65:65] is the sub-list for extension extendee
+	0,   // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }

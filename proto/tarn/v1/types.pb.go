@@ -8023,8 +8023,10 @@ type Host struct {
 	Integrity []*PoolIntegrity `protobuf:"bytes,451,rep,name=integrity,proto3" json:"integrity,omitempty"`
 	// FailBack was called. The leader clears evacuated once the host is up, and no share is leaving it.
 	EvacuationEnds bool `protobuf:"varint,480,opt,name=evacuation_ends,json=evacuationEnds,proto3" json:"evacuation_ends,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Output only: set if the host sends no reports, although it accepts connections.
+	SignOfLife    *SignOfLife `protobuf:"bytes,520,opt,name=sign_of_life,json=signOfLife,proto3" json:"sign_of_life,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Host) Reset() {
@@ -8316,6 +8318,68 @@ func (x *Host) GetEvacuationEnds() bool {
 	return false
 }
 
+func (x *Host) GetSignOfLife() *SignOfLife {
+	if x != nil {
+		return x.SignOfLife
+	}
+	return nil
+}
+
+// SignOfLife is evidence that a silent server is not off. Its absence proves nothing.
+type SignOfLife struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the host or of the control-plane node.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The host:port at which it has accepted a connection within the last seconds.
+	Address       string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignOfLife) Reset() {
+	*x = SignOfLife{}
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignOfLife) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignOfLife) ProtoMessage() {}
+
+func (x *SignOfLife) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignOfLife.ProtoReflect.Descriptor instead.
+func (*SignOfLife) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *SignOfLife) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SignOfLife) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 // DrainTarget is the host to which a drain moves all replicas. A replica that it has already takes
 // the place of the drained one. Only a writable share, which needs three hosts, gets a replica elsewhere.
 type DrainTarget struct {
@@ -8332,7 +8396,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8344,7 +8408,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8357,7 +8421,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -8396,7 +8460,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8408,7 +8472,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8421,7 +8485,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -8488,7 +8552,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8500,7 +8564,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8513,7 +8577,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Pool) GetName() string {
@@ -8646,7 +8710,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +8722,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8735,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -8715,7 +8779,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8727,7 +8791,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8740,7 +8804,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -8795,7 +8859,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8807,7 +8871,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8820,7 +8884,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -8862,7 +8926,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8874,7 +8938,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8887,7 +8951,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UserMessage) GetId() string {
@@ -8985,7 +9049,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8997,7 +9061,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9074,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -9039,7 +9103,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9051,7 +9115,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +9128,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -9088,7 +9152,7 @@ func (x *NotLeader) GetTerm() uint64 {
 	return 0
 }
 
-// IdentityRevoked is attached when the caller's certificate was revoked.
+// IdentityRevoked is attached when the caller's certificate was revoked, or has ended and is of a removed host.
 type IdentityRevoked struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -9097,7 +9161,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9109,7 +9173,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9122,7 +9186,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -9140,14 +9204,16 @@ type OwnerSilent struct {
 	// Upper bound of the replica's lag at the last contact with the host; unset if unknown.
 	Behind *durationpb.Duration `protobuf:"bytes,5,opt,name=behind,proto3" json:"behind,omitempty"`
 	// The loss that a forced promotion would report if it began now; unset if unknown.
-	Loss          *LossReport `protobuf:"bytes,6,opt,name=loss,proto3" json:"loss,omitempty"`
+	Loss *LossReport `protobuf:"bytes,6,opt,name=loss,proto3" json:"loss,omitempty"`
+	// Set if that host accepts connections, and so is not off; operators only.
+	SignOfLife    *SignOfLife `protobuf:"bytes,7,opt,name=sign_of_life,json=signOfLife,proto3" json:"sign_of_life,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9159,7 +9225,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9172,7 +9238,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -9217,6 +9283,13 @@ func (x *OwnerSilent) GetLoss() *LossReport {
 	return nil
 }
 
+func (x *OwnerSilent) GetSignOfLife() *SignOfLife {
+	if x != nil {
+		return x.SignOfLife
+	}
+	return nil
+}
+
 // PlacementFailure says per pool why the scheduler refused it.
 type PlacementFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9230,7 +9303,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9242,7 +9315,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9255,7 +9328,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -9285,7 +9358,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9297,7 +9370,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9310,7 +9383,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -9347,7 +9420,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9359,7 +9432,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9372,7 +9445,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -9441,7 +9514,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9453,7 +9526,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9466,7 +9539,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -9611,7 +9684,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9623,7 +9696,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9636,7 +9709,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -9694,7 +9767,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9706,7 +9779,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9719,7 +9792,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *User) GetId() string {
@@ -9836,7 +9909,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9848,7 +9921,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9861,7 +9934,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Lock) GetId() string {
@@ -9947,7 +10020,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9959,7 +10032,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9972,7 +10045,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -10011,7 +10084,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10023,7 +10096,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10036,7 +10109,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -10106,7 +10179,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10118,7 +10191,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10131,7 +10204,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -10249,7 +10322,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10334,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10274,7 +10347,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -10301,7 +10374,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10313,7 +10386,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10326,7 +10399,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *NextStep) GetText() string {
@@ -10354,7 +10427,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10366,7 +10439,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10379,7 +10452,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -10425,7 +10498,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10437,7 +10510,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10450,7 +10523,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -10508,7 +10581,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10520,7 +10593,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10533,7 +10606,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -10649,7 +10722,7 @@ type LeftOutDataset struct {
 
 func (x *LeftOutDataset) Reset() {
 	*x = LeftOutDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10661,7 +10734,7 @@ func (x *LeftOutDataset) String() string {
 func (*LeftOutDataset) ProtoMessage() {}
 
 func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10674,7 +10747,7 @@ func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOutDataset.ProtoReflect.Descriptor instead.
 func (*LeftOutDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LeftOutDataset) GetDataset() string {
@@ -10718,7 +10791,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10730,7 +10803,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10743,7 +10816,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -10798,7 +10871,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10810,7 +10883,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10823,7 +10896,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -10908,7 +10981,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10920,7 +10993,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10933,7 +11006,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -10962,7 +11035,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10974,7 +11047,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10987,7 +11060,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -11027,7 +11100,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11039,7 +11112,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11052,7 +11125,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -11144,7 +11217,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11156,7 +11229,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11169,7 +11242,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -11238,7 +11311,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11250,7 +11323,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11263,7 +11336,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -11317,7 +11390,7 @@ type MemberStay struct {
 
 func (x *MemberStay) Reset() {
 	*x = MemberStay{}
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11329,7 +11402,7 @@ func (x *MemberStay) String() string {
 func (*MemberStay) ProtoMessage() {}
 
 func (x *MemberStay) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11342,7 +11415,7 @@ func (x *MemberStay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStay.ProtoReflect.Descriptor instead.
 func (*MemberStay) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *MemberStay) GetMember() string {
@@ -11387,7 +11460,7 @@ type CheckRecoveryRequest struct {
 
 func (x *CheckRecoveryRequest) Reset() {
 	*x = CheckRecoveryRequest{}
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11399,7 +11472,7 @@ func (x *CheckRecoveryRequest) String() string {
 func (*CheckRecoveryRequest) ProtoMessage() {}
 
 func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11412,7 +11485,7 @@ func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CheckRecoveryRequest) GetHost() string {
@@ -11447,7 +11520,7 @@ type ExpectedState struct {
 
 func (x *ExpectedState) Reset() {
 	*x = ExpectedState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11459,7 +11532,7 @@ func (x *ExpectedState) String() string {
 func (*ExpectedState) ProtoMessage() {}
 
 func (x *ExpectedState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11472,7 +11545,7 @@ func (x *ExpectedState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedState.ProtoReflect.Descriptor instead.
 func (*ExpectedState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ExpectedState) GetDataset() string {
@@ -11499,7 +11572,7 @@ type CheckRecoveryResponse struct {
 
 func (x *CheckRecoveryResponse) Reset() {
 	*x = CheckRecoveryResponse{}
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11511,7 +11584,7 @@ func (x *CheckRecoveryResponse) String() string {
 func (*CheckRecoveryResponse) ProtoMessage() {}
 
 func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11524,7 +11597,7 @@ func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CheckRecoveryResponse) GetMissing() []string {
@@ -11551,7 +11624,7 @@ type PoolIntegrity struct {
 
 func (x *PoolIntegrity) Reset() {
 	*x = PoolIntegrity{}
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11563,7 +11636,7 @@ func (x *PoolIntegrity) String() string {
 func (*PoolIntegrity) ProtoMessage() {}
 
 func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11576,7 +11649,7 @@ func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolIntegrity.ProtoReflect.Descriptor instead.
 func (*PoolIntegrity) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PoolIntegrity) GetPool() string {
@@ -11627,7 +11700,7 @@ type OverdueBackup struct {
 
 func (x *OverdueBackup) Reset() {
 	*x = OverdueBackup{}
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11639,7 +11712,7 @@ func (x *OverdueBackup) String() string {
 func (*OverdueBackup) ProtoMessage() {}
 
 func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11652,7 +11725,7 @@ func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueBackup.ProtoReflect.Descriptor instead.
 func (*OverdueBackup) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *OverdueBackup) GetSince() *timestamppb.Timestamp {
@@ -11681,7 +11754,7 @@ type RemovalCheck struct {
 
 func (x *RemovalCheck) Reset() {
 	*x = RemovalCheck{}
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11693,7 +11766,7 @@ func (x *RemovalCheck) String() string {
 func (*RemovalCheck) ProtoMessage() {}
 
 func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11706,7 +11779,7 @@ func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalCheck.ProtoReflect.Descriptor instead.
 func (*RemovalCheck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RemovalCheck) GetChallenge() uint64 {
@@ -11735,7 +11808,7 @@ type Pin struct {
 
 func (x *Pin) Reset() {
 	*x = Pin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11747,7 +11820,7 @@ func (x *Pin) String() string {
 func (*Pin) ProtoMessage() {}
 
 func (x *Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11760,7 +11833,7 @@ func (x *Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pin.ProtoReflect.Descriptor instead.
 func (*Pin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Pin) GetGuid() uint64 {
@@ -11794,7 +11867,7 @@ type QueuedPromotion struct {
 
 func (x *QueuedPromotion) Reset() {
 	*x = QueuedPromotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11806,7 +11879,7 @@ func (x *QueuedPromotion) String() string {
 func (*QueuedPromotion) ProtoMessage() {}
 
 func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11819,7 +11892,7 @@ func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedPromotion.ProtoReflect.Descriptor instead.
 func (*QueuedPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *QueuedPromotion) GetOpId() string {
@@ -11875,7 +11948,7 @@ type Pledging struct {
 
 func (x *Pledging) Reset() {
 	*x = Pledging{}
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11887,7 +11960,7 @@ func (x *Pledging) String() string {
 func (*Pledging) ProtoMessage() {}
 
 func (x *Pledging) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11900,7 +11973,7 @@ func (x *Pledging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pledging.ProtoReflect.Descriptor instead.
 func (*Pledging) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Pledging) GetVersion() string {
@@ -11944,7 +12017,7 @@ type DiskTrouble struct {
 
 func (x *DiskTrouble) Reset() {
 	*x = DiskTrouble{}
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11956,7 +12029,7 @@ func (x *DiskTrouble) String() string {
 func (*DiskTrouble) ProtoMessage() {}
 
 func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11969,7 +12042,7 @@ func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskTrouble.ProtoReflect.Descriptor instead.
 func (*DiskTrouble) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DiskTrouble) GetFault() DiskFault {
@@ -12653,7 +12726,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xd5\r\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x8d\x0e\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -12698,10 +12771,16 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"drainMoves\x12K\n" +
 	"\x13certificate_ends_at\x18\xc2\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x125\n" +
 	"\tintegrity\x18\xc3\x03 \x03(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12(\n" +
-	"\x0fevacuation_ends\x18\xe0\x03 \x01(\bR\x0eevacuationEnds\x1a?\n" +
+	"\x0fevacuation_ends\x18\xe0\x03 \x01(\bR\x0eevacuationEnds\x126\n" +
+	"\fsign_of_life\x18\x88\x04 \x01(\v2\x13.tarn.v1.SignOfLifeR\n" +
+	"signOfLife\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\":\n" +
+	"\n" +
+	"SignOfLife\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"P\n" +
 	"\vDrainTarget\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x14\n" +
@@ -12782,7 +12861,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tleader_id\x18\x01 \x01(\tR\bleaderId\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\"\x11\n" +
-	"\x0fIdentityRevoked\"\xaf\x02\n" +
+	"\x0fIdentityRevoked\"\xe6\x02\n" +
 	"\vOwnerSilent\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x128\n" +
 	"\n" +
@@ -12791,7 +12870,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"takeoverIn\x12:\n" +
 	"\rmissing_proof\x18\x04 \x01(\x0e2\x15.tarn.v1.MissingProofR\fmissingProof\x121\n" +
 	"\x06behind\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x06behind\x12'\n" +
-	"\x04loss\x18\x06 \x01(\v2\x13.tarn.v1.LossReportR\x04loss\"\xcc\x01\n" +
+	"\x04loss\x18\x06 \x01(\v2\x13.tarn.v1.LossReportR\x04loss\x125\n" +
+	"\fsign_of_life\x18\a \x01(\v2\x13.tarn.v1.SignOfLifeR\n" +
+	"signOfLife\"\xcc\x01\n" +
 	"\x10PlacementFailure\x120\n" +
 	"\brefusals\x18\x01 \x03(\v2\x14.tarn.v1.PoolRefusalR\brefusals\x12H\n" +
 	"\n" +
@@ -13349,7 +13430,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -13429,306 +13510,309 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*RuleError)(nil),             // 75: tarn.v1.RuleError
 	(*RefusedRegistration)(nil),   // 76: tarn.v1.RefusedRegistration
 	(*Host)(nil),                  // 77: tarn.v1.Host
-	(*DrainTarget)(nil),           // 78: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 79: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 80: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 81: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 82: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 83: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 84: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 85: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 86: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 87: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 88: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 89: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 90: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 91: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 92: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 93: tarn.v1.AuditLink
-	(*User)(nil),                  // 94: tarn.v1.User
-	(*Lock)(nil),                  // 95: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 96: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 97: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 98: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 99: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 100: tarn.v1.NextStep
-	(*Tree)(nil),                  // 101: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 102: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 103: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 104: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 105: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 106: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 107: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 108: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 109: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 110: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 111: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 112: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 113: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 114: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 115: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 116: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 117: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 118: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 119: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 120: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 121: tarn.v1.Pledging
-	(*DiskTrouble)(nil),           // 122: tarn.v1.DiskTrouble
-	nil,                           // 123: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 124: tarn.v1.Share.MetadataEntry
-	nil,                           // 125: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 126: tarn.v1.Replica.MetadataEntry
-	nil,                           // 127: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 128: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 129: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 130: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 131: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 132: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 133: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 134: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 135: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 136: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 137: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 138: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 139: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 140: tarn.v1.PlannedMove
+	(*SignOfLife)(nil),            // 78: tarn.v1.SignOfLife
+	(*DrainTarget)(nil),           // 79: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 80: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 81: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 82: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 83: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 84: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 85: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 86: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 87: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 88: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 89: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 90: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 91: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 92: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 93: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 94: tarn.v1.AuditLink
+	(*User)(nil),                  // 95: tarn.v1.User
+	(*Lock)(nil),                  // 96: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 97: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 98: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 99: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 100: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 101: tarn.v1.NextStep
+	(*Tree)(nil),                  // 102: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 103: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 104: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 105: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 106: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 107: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 108: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 109: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 110: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 111: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 112: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 113: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 114: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 115: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 116: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 117: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 118: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 119: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 120: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 121: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 122: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 123: tarn.v1.DiskTrouble
+	nil,                           // 124: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 125: tarn.v1.Share.MetadataEntry
+	nil,                           // 126: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 127: tarn.v1.Replica.MetadataEntry
+	nil,                           // 128: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 129: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 130: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 131: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 132: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 133: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 134: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 135: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 136: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 137: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 138: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 139: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 140: google.protobuf.Duration
+	(*PlannedMove)(nil),           // 141: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	123, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	138, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	138, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	124, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	139, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	139, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	124, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	139, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	138, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	138, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	125, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	140, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	139, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	139, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	43,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	125, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	126, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	51,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	138, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	139, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	70,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
 	42,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	96,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	97,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
 	37,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
 	38,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	35,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	98,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	101, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	138, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	99,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	102, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	139, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	34,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	112, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	113, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
 	36,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	138, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	139, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	39,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	54,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	138, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	139, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
 	40,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	138, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	139, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	138, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	139, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	49,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	50,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	138, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	139, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	48,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	46,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	45,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	138, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	139, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	44,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	47,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	108, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	121, // 52: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	138, // 53: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	109, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	122, // 52: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	139, // 53: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
 	65,  // 54: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	138, // 55: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	138, // 56: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	138, // 57: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	139, // 55: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	139, // 56: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	139, // 57: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
 	49,  // 58: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
 	45,  // 59: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 60: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	138, // 61: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	139, // 61: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 62: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 63: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 64: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	138, // 65: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	138, // 66: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	139, // 67: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	138, // 68: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	139, // 69: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	139, // 65: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	139, // 66: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	140, // 67: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	139, // 68: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	140, // 69: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	52,  // 70: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	138, // 71: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	138, // 72: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	139, // 71: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	139, // 72: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
 	50,  // 73: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
 	64,  // 74: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 75: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 76: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	138, // 77: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	138, // 78: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	138, // 79: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	126, // 80: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	139, // 77: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	139, // 78: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 79: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	127, // 80: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
 	70,  // 81: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
 	75,  // 82: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	138, // 83: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	139, // 83: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
 	58,  // 84: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
 	64,  // 85: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	56,  // 86: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	97,  // 87: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	138, // 88: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	98,  // 87: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	139, // 88: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
 	55,  // 89: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	106, // 90: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	107, // 90: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
 	54,  // 91: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	116, // 92: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	118, // 93: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	119, // 94: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	120, // 95: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	107, // 96: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	138, // 97: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	117, // 92: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	119, // 93: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	120, // 94: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	121, // 95: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	108, // 96: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	139, // 97: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 98: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 99: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	138, // 100: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	138, // 101: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	139, // 102: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	139, // 100: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	139, // 101: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	140, // 102: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
 	57,  // 103: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	19,  // 104: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	138, // 105: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	139, // 105: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
 	58,  // 106: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	12,  // 107: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
 	39,  // 108: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	104, // 109: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	105, // 109: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
 	30,  // 110: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	139, // 111: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	139, // 112: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	140, // 111: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	140, // 112: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	13,  // 113: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	138, // 114: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	139, // 114: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
 	60,  // 115: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	138, // 116: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	139, // 117: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	139, // 118: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	138, // 119: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	139, // 116: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	140, // 117: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	140, // 118: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	139, // 119: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
 	14,  // 120: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	138, // 121: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	139, // 121: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
 	61,  // 122: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	138, // 123: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	139, // 123: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
 	62,  // 124: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	138, // 125: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	138, // 126: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	139, // 125: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	139, // 126: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
 	65,  // 127: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
 	15,  // 128: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	138, // 129: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	139, // 129: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
 	64,  // 130: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
 	67,  // 131: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	138, // 132: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	138, // 133: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	138, // 134: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	103, // 135: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	138, // 136: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	138, // 137: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	138, // 138: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 132: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	139, // 133: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	139, // 134: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	104, // 135: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	139, // 136: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	139, // 137: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	139, // 138: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
 	1,   // 139: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	127, // 140: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	138, // 141: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	138, // 142: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	138, // 143: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	128, // 140: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	139, // 141: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	139, // 142: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 143: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
 	0,   // 144: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
 	0,   // 145: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
 	0,   // 146: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	138, // 147: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	138, // 148: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 147: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	139, // 148: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
 	16,  // 149: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	128, // 150: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	138, // 151: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	138, // 152: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	129, // 150: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	139, // 151: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	139, // 152: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
 	17,  // 153: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	129, // 154: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	138, // 155: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	80,  // 156: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	130, // 154: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	139, // 155: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	81,  // 156: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
 	22,  // 157: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
 	20,  // 158: tarn.v1.Host.state:type_name -> tarn.v1.HostState
 	21,  // 159: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	138, // 160: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	138, // 161: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	130, // 162: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	139, // 160: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	139, // 161: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 162: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
 	65,  // 163: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	138, // 164: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	139, // 164: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
 	22,  // 165: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	138, // 166: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	139, // 166: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
 	76,  // 167: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	138, // 168: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	79,  // 169: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	78,  // 170: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	140, // 171: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	138, // 172: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	116, // 173: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	2,   // 174: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	131, // 175: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	138, // 176: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	132, // 177: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	138, // 178: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	138, // 179: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	139, // 180: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	139, // 181: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 182: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	139, // 183: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	50,  // 184: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	90,  // 185: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	133, // 186: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	138, // 187: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	138, // 188: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	138, // 189: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	138, // 190: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	139, // 191: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	138, // 192: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	24,  // 193: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	138, // 194: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	138, // 195: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	138, // 196: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 197: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	99,  // 198: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 199: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	138, // 200: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 201: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	50,  // 202: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 203: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 204: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	138, // 205: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	102, // 206: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	134, // 207: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	105, // 208: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	135, // 209: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	102, // 210: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	104, // 211: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	139, // 212: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	138, // 213: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	107, // 214: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	138, // 215: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	101, // 216: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	136, // 217: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 218: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	138, // 219: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	137, // 220: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	114, // 221: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	108, // 222: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	138, // 223: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 224: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	138, // 225: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	138, // 226: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	138, // 227: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	139, // 228: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	31,  // 229: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	230, // [230:230] is the sub-list for method output_type
-	230, // [230:230] is the sub-list for method input_type
-	230, // [230:230] is the sub-list for extension type_name
-	230, // [230:230] is the sub-list for extension extendee
-	0,   // [0:230] is the sub-list for field type_name
+	139, // 168: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	80,  // 169: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	79,  // 170: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	141, // 171: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	139, // 172: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	117, // 173: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	78,  // 174: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 175: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	132, // 176: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	139, // 177: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	133, // 178: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	139, // 179: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	139, // 180: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	140, // 181: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	140, // 182: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 183: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	140, // 184: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	50,  // 185: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	78,  // 186: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	91,  // 187: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	134, // 188: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	139, // 189: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	139, // 190: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	139, // 191: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	139, // 192: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	140, // 193: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	139, // 194: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	24,  // 195: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	139, // 196: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	139, // 197: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 198: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 199: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	100, // 200: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 201: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	139, // 202: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 203: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	50,  // 204: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 205: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 206: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	139, // 207: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	103, // 208: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	135, // 209: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	106, // 210: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	136, // 211: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	103, // 212: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	105, // 213: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	140, // 214: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	139, // 215: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	108, // 216: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	139, // 217: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	102, // 218: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	137, // 219: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 220: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	139, // 221: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	138, // 222: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	115, // 223: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	109, // 224: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	139, // 225: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 226: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	139, // 227: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	139, // 228: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	139, // 229: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	140, // 230: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	31,  // 231: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	232, // [232:232] is the sub-list for method output_type
+	232, // [232:232] is the sub-list for method input_type
+	232, // [232:232] is the sub-list for extension type_name
+	232, // [232:232] is the sub-list for extension extendee
+	0,   // [0:232] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -13745,7 +13829,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      32,
-			NumMessages:   106,
+			NumMessages:   107,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

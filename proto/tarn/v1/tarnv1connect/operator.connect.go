@@ -813,8 +813,8 @@ type OperatorServiceClient interface {
 	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
 	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other server is off. It
-	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. Done when
-	// GetStatus names a leader.
+	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. It is refused if a
+	// named server accepts connections. Done when GetStatus names a leader.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
@@ -1224,8 +1224,8 @@ type OperatorServiceHandler interface {
 	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
 	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other server is off. It
-	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. Done when
-	// GetStatus names a leader.
+	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. It is refused if a
+	// named server accepts connections. Done when GetStatus names a leader.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
