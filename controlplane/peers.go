@@ -97,4 +97,10 @@ func (p *peers) hello(ctx context.Context, addr string, self consensus.Server) (
 	})
 }
 
+// release returns the version of tarn that the node at addr runs, or "" if it does not answer.
+func (p *peers) release(ctx context.Context, addr string) string {
+	status, _ := p.at(addr).GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
+	return status.GetVersion()
+}
+
 func (p *peers) close() { p.transport.CloseIdleConnections() }

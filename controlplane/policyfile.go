@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -136,7 +137,7 @@ func (n *Node) comparePolicies(ctx context.Context) error {
 	defer n.othersUpkeep.Store(nil)
 	for {
 		if servers, err := n.consensus.Servers(); err == nil {
-			all, upkeep := n.askMembers(ctx, servers)
+			all, upkeep := n.askMembers(ctx, n.withAwaited(servers))
 			n.othersUpkeep.Store(&upkeep)
 			n.policies.differing.Store(&all)
 		}
@@ -151,16 +152,44 @@ func (n *Node) askMembers(ctx context.Context, servers []consensus.Server) (all 
 		if s.ID == n.id {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, askVersion)
-		said, err := n.peers.hello(limited, s.Addr, consensus.Server{ID: n.id, Addr: n.cfg.Advertise})
-		cancel()
-		upkeep = append(upkeep, problem.NodeUpkeep{ID: s.ID, Address: s.Addr, AuthorityEnds: said.GetAuthorityEndsAt(), Backup: said.GetOverdueBackup(), Disk: said.GetSystemDisk(), KeystoneError: said.GetKeystoneError()})
+		state, hash := n.askMember(ctx, s)
+		upkeep = append(upkeep, state)
 		// Skip members that do not answer or are too old to send a hash; other checks report those.
-		if hash := said.GetRulesHash(); err == nil && hash != "" && hash != n.policies.Policy().Hash() {
+		if hash != "" && hash != n.policies.Policy().Hash() {
 			all = append(all, fmt.Sprintf("node %s at %s follows other rules for people than node %s", s.ID, s.Addr, n.id))
 		}
 	}
 	return all, upkeep
+}
+
+// withAwaited adds the server that is awaited after a takeover, unless it is a member again.
+func (n *Node) withAwaited(servers []consensus.Server) []consensus.Server {
+	if other := n.quorum.awaited(); other != nil && n.quorum.Excludes(other.GetId()) {
+		return append(servers, consensus.Server{ID: other.GetId(), Addr: other.GetAddress()})
+	}
+	return servers
+}
+
+// askMember returns a member's upkeep and the hash of its policy. A silent member keeps its last versions,
+// because a node that is too old for the log runs only for moments.
+func (n *Node) askMember(ctx context.Context, s consensus.Server) (_ problem.NodeUpkeep, rulesHash string) {
+	ctx, cancel := context.WithTimeout(ctx, askVersion)
+	defer cancel()
+	last := problem.FindNode(n.services.Upkeep.Others(), s.ID)
+	said, err := n.peers.hello(ctx, s.Addr, consensus.Server{ID: n.id, Addr: n.cfg.Advertise})
+	if err != nil {
+		return problem.NodeUpkeep{ID: s.ID, Address: s.Addr, Version: last.Version, CommandVersion: last.CommandVersion}, ""
+	}
+	return problem.NodeUpkeep{
+		ID:             s.ID,
+		Address:        s.Addr,
+		AuthorityEnds:  said.GetAuthorityEndsAt(),
+		Backup:         said.GetOverdueBackup(),
+		Disk:           said.GetSystemDisk(),
+		KeystoneError:  said.GetKeystoneError(),
+		Version:        cmp.Or(n.peers.release(ctx, s.Addr), last.Version),
+		CommandVersion: max(1, said.GetCommandVersion()),
+	}, said.GetRulesHash()
 }
 
 // others implements api.Config.OtherRules.

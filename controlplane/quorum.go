@@ -64,6 +64,14 @@ func (q *quorum) Node() (*tarnv1.ControlNode, error) {
 	}, nil
 }
 
+// awaited returns the other server if it was declared off and has no vote again yet, or else nil.
+func (q *quorum) awaited() *tarnv1.OtherNode {
+	if other := q.Other(); other.GetSaidOffAt() != nil {
+		return other
+	}
+	return nil
+}
+
 // voters returns the addresses of the voting members.
 func (q *quorum) voters() (all []string) {
 	servers, _ := q.consensus.Servers() // fails only while Raft is not running

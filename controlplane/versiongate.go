@@ -12,6 +12,7 @@ import (
 	"tarn/internal/cause"
 	"tarn/internal/loop"
 	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
@@ -25,10 +26,13 @@ const (
 )
 
 // versionGate admits only commands that every member can apply. The leader polls the members, and
-// raises the cluster's command version when the last of them has been upgraded.
+// raises the cluster's command version when the last of them has been upgraded. The version stays while a
+// server is awaited after a takeover, and a node below it gets no vote.
 type versionGate struct {
 	state   interface{ View() *raftfsm.View }
 	servers func() ([]consensus.Server, error)
+	// awaited returns the server that a takeover has removed, and that has no vote again yet; or nil.
+	awaited func() *tarnv1.OtherNode
 	// ask returns the highest command version that the member at addr can apply.
 	ask func(ctx context.Context, addr string) (uint32, error)
 	// self is this node's id, and newest the highest command version that it can apply.
@@ -138,8 +142,12 @@ func (g *versionGate) round(ctx context.Context, propose func(context.Context, *
 
 // common returns the highest version that all members can apply, at most this node's own, and a
 // sentence for each member that is behind this node. A member that does not answer counts as version
-// 0.
+// 0, and so does an awaited server.
 func (g *versionGate) common(ctx context.Context) (uint32, []string, error) {
+	// Read this before the members: a server is among them when it ceases to be awaited.
+	if other := g.awaited(); other != nil {
+		return 0, []string{fmt.Sprintf("node %s at %s is not back from a takeover, and may run an older tarn", other.GetName(), other.GetAddress())}, nil
+	}
 	servers, err := g.servers()
 	if err != nil {
 		return 0, nil, err
@@ -163,4 +171,19 @@ func (g *versionGate) common(ctx context.Context) (uint32, []string, error) {
 		common = min(common, version)
 	}
 	return common, behind, nil
+}
+
+// mayVote implements consensus.Config.MayVote. A voter that the log halts would cost the others their
+// majority.
+func (g *versionGate) mayVote(ctx context.Context, s consensus.Server) error {
+	ctx, cancel := context.WithTimeout(ctx, askVersion)
+	defer cancel()
+	knows, err := g.ask(ctx, s.Addr)
+	if err != nil {
+		return fmt.Errorf("ask for its command version: %w", err)
+	}
+	if have := g.state.View().CommandVersion(); knows < have {
+		return fmt.Errorf("%w: the cluster is at command version %d, and %s knows up to %d: install a newer tarn on it", consensus.ErrTooOld, have, s.Addr, knows)
+	}
+	return nil
 }

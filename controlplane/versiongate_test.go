@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"tarn/controlplane/consensus"
 	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
@@ -23,6 +25,8 @@ type gated struct {
 	*versionGate
 	fsm   *raftfsm.FSM
 	index uint64
+	// absent is the server that is awaited after a takeover.
+	absent atomic.Pointer[tarnv1.OtherNode]
 
 	mu       sync.Mutex
 	versions map[string]uint32
@@ -38,6 +42,7 @@ func newGated(versions map[string]uint32) *gated {
 	g := &gated{fsm: raftfsm.New(raftfsm.Config{}), versions: versions}
 	g.versionGate = newVersionGate(g.fsm)
 	g.self = "me"
+	g.awaited = g.absent.Load
 	g.servers = func() ([]consensus.Server, error) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -144,4 +149,39 @@ func TestANewClusterIsNotRefused(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestVersionStaysWhileAServerIsAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGated(nil)
+		before := g.fsm.View().CommandVersion()
+		g.absent.Store(&tarnv1.OtherNode{Name: "s1"})
+		done := make(chan error, 1)
+		go func() { done <- g.run(t.Context(), g.propose) }()
+		err := g.pass(t.Context(), newest())
+		if err == nil || !strings.Contains(err.Error(), "node s1") || g.fsm.View().CommandVersion() != before {
+			t.Errorf("the cluster is at %d: %v", g.fsm.View().CommandVersion(), err)
+		}
+		g.absent.Store(nil)
+		if err := <-done; err != nil || g.fsm.View().CommandVersion() != raftfsm.CommandVersion {
+			t.Errorf("after the wait the cluster is at %d: %v", g.fsm.View().CommandVersion(), err)
+		}
+	})
+}
+
+func TestVoteNeedsTheClustersVersion(t *testing.T) {
+	g := newGated(nil)
+	if err := g.run(t.Context(), g.propose); err != nil {
+		t.Fatal(err)
+	}
+	g.versions = map[string]uint32{"old": raftfsm.CommandVersion - 1, "same": raftfsm.CommandVersion}
+	if err := g.mayVote(t.Context(), consensus.Server{Addr: "same"}); err != nil {
+		t.Errorf("the same version: %v", err)
+	}
+	if err := g.mayVote(t.Context(), consensus.Server{Addr: "old"}); !errors.Is(err, consensus.ErrTooOld) {
+		t.Errorf("an older version: %v", err)
+	}
+	if err := g.mayVote(t.Context(), consensus.Server{Addr: "away"}); err == nil || errors.Is(err, consensus.ErrTooOld) {
+		t.Errorf("an unknown version: %v", err)
+	}
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -43,7 +44,7 @@ func (s *operators) raftServers() (*tarnv1.ListRaftServersResponse, error) {
 	}
 	out := &tarnv1.ListRaftServersResponse{Index: stats.CommitIndex}
 	for _, m := range servers {
-		server := &tarnv1.RaftServer{Id: m.ID, Address: m.Addr, Voter: m.Voter, Leader: m.ID == leader}
+		server := &tarnv1.RaftServer{Id: m.ID, Address: m.Addr, Voter: m.Voter, Leader: m.ID == leader, Version: s.versionOf(m.ID)}
 		if since, ok := contact[m.ID]; ok && since >= 0 {
 			server.LastContact = durationpb.New(since)
 		}
@@ -59,7 +60,11 @@ func (s *operators) AddRaftServer(ctx context.Context, req *tarnv1.AddRaftServer
 	if who.Grant == gate.ControlNode && who.Identity.ID != req.GetId() {
 		return nil, gate.Denied("field id: the certificate is of node %s", who.Identity.ID)
 	}
-	if err := s.Membership.AddServer(ctx, req.GetId(), req.GetAddress()); err != nil {
+	err := s.Membership.AddServer(ctx, req.GetId(), req.GetAddress())
+	if errors.Is(err, consensus.ErrTooOld) {
+		return nil, gate.Refused(cause.NeedsUpgrade, "address", "%v", err)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return s.raftServers()

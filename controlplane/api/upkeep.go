@@ -30,3 +30,14 @@ func (u Upkeep) nodes() []problem.NodeUpkeep {
 	}
 	return append([]problem.NodeUpkeep{u.own()}, u.Others()...)
 }
+
+// versionOf returns the release that a node runs, or "" if this node does not know it.
+func (c *core) versionOf(nodeID string) string {
+	if nodeID == c.NodeID {
+		return c.Version
+	}
+	if c.Upkeep.Others == nil {
+		return ""
+	}
+	return problem.FindNode(c.Upkeep.Others(), nodeID).Version
+}

@@ -90,6 +90,9 @@ type Config struct {
 	Awaited func(id string) bool
 	// Admits returns an error to refuse a new server. May be nil.
 	Admits func(id string) error
+	// MayVote is asked before every vote is given, and any error withholds the vote. An error that wraps
+	// ErrTooOld also makes AddServer refuse the server. May be nil.
+	MayVote func(ctx context.Context, s Server) error
 	// HandOver makes a leader transfer its leadership before it stops.
 	HandOver bool
 }

@@ -67,3 +67,6 @@ func (n *Node) outcome(err error) error {
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
 }
+
+// ErrTooOld means that a server cannot apply the commands in the log.
+var ErrTooOld = errors.New("the node is too old")

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -79,9 +80,19 @@ func find(servers []Server, id string) (Server, bool) {
 // stable. Adding a member again changes nothing. Leader only. It returns ErrConflict if another member
 // has the address (remove that member first), or if the member exists under another address. Only the
 // server itself can change its address, through HandleJoin, because raft would silently send
-// everything to the new one.
+// everything to the new one. It returns ErrTooOld for a server that the log would halt.
 func (n *Node) AddServer(ctx context.Context, id, addr string) error {
+	if err := n.mayVote(ctx, Server{ID: id, Addr: addr}); errors.Is(err, ErrTooOld) {
+		return err
+	}
 	return n.admit(ctx, id, addr, false)
+}
+
+func (n *Node) mayVote(ctx context.Context, s Server) error {
+	if n.cfg.MayVote == nil {
+		return nil
+	}
+	return n.cfg.MayVote(ctx, s)
 }
 
 // admit implements AddServer. proven means that the caller holds the certificate of id, and so may
@@ -226,9 +237,15 @@ func (n *Node) promoteReady(ctx context.Context, r *raft.Raft, term uint64, sinc
 		if _, seen := since[s.ID]; !seen {
 			since[s.ID] = now
 		}
-		if now.Sub(since[s.ID]) >= n.cfg.Timeouts.Promote {
-			return n.promote(ctx, s)
+		if now.Sub(since[s.ID]) < n.cfg.Timeouts.Promote {
+			continue
 		}
+		if err := n.mayVote(ctx, s); err != nil {
+			n.cfg.Logger.Warn("server is caught up, but gets no vote", "server", s.ID, "addr", s.Addr, "err", err)
+			delete(since, s.ID)
+			continue
+		}
+		return n.promote(ctx, s)
 	}
 	return nil
 }

@@ -1,10 +1,12 @@
 package consensus
 
 import (
+	"context"
 	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"tarn/internal/testenv"
@@ -22,6 +24,37 @@ func TestJoinedServerGetsAVote(t *testing.T) {
 	})
 	c.write("b")
 	c.agree()
+}
+
+func TestServerThatIsTooOldGetsNoVote(t *testing.T) {
+	var upgraded atomic.Bool
+	var refusals atomic.Int32
+	c := &cluster{t: t}
+	first := c.add(func(cfg *Config) {
+		cfg.BootstrapExpect = 1
+		cfg.MayVote = func(context.Context, Server) error {
+			if upgraded.Load() {
+				return nil
+			}
+			refusals.Add(1)
+			return ErrTooOld
+		}
+	})
+	leader := c.leader().node
+	late := c.add(func(cfg *Config) { cfg.Join = []string{first.addr} })
+	votes := func() bool {
+		servers, _ := leader.Servers()
+		return voters(servers) == 2
+	}
+	eventually(t, "two decisions about the vote", func() bool { return refusals.Load() >= 2 || votes() })
+	if votes() {
+		t.Fatal("it has a vote")
+	}
+	if err := leader.AddServer(t.Context(), late.node.ID(), late.addr); !errors.Is(err, ErrTooOld) {
+		t.Errorf("added by another: %v", err)
+	}
+	upgraded.Store(true)
+	eventually(t, "its vote after the upgrade", votes)
 }
 
 func TestAddServerKeepsAddressesApart(t *testing.T) {

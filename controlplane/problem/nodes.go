@@ -24,10 +24,33 @@ func (t *tally) checkNodes() {
 	}
 }
 
+// checkNodeVersion adds a problem if a node cannot apply the cluster's log.
+func (t *tally) checkNodeVersion(n NodeUpkeep) {
+	if !t.isTooOld(n) {
+		return
+	}
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE, about: aboutNode(n.ID, n.Address), command: "tarn runbook upgrade"}
+	t.addProblem(f, "the node at %s is too old to take part: it knows command version %d, and the cluster is at %d. Upgrade tarn there; it then joins by itself.",
+		n.Address, n.CommandVersion, t.View.CommandVersion())
+}
+
+func (t *tally) isTooOld(n NodeUpkeep) bool {
+	return n.CommandVersion != 0 && n.CommandVersion < t.View.CommandVersion()
+}
+
 // checkQuorum adds a problem if this node runs without its peer after a takeover.
 func (t *tally) checkQuorum() {
-	if other := t.out.GetNode().GetOther(); other.GetSaidOffAt() != nil && t.out.GetNode().GetWaitsFor() == "" {
-		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(other.GetId(), other.GetName()), since: other.GetSaidOffAt(), command: "tarn setup --invite --lost " + other.GetName()}
+	other := t.out.GetNode().GetOther()
+	if other.GetSaidOffAt() == nil || t.out.GetNode().GetWaitsFor() != "" {
+		return
+	}
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(other.GetId(), other.GetName()), since: other.GetSaidOffAt()}
+	switch {
+	case t.isTooOld(FindNode(t.Nodes, other.GetId())):
+		f.command = "tarn runbook upgrade"
+		t.addProblem(f, "this server goes on without %s: it gets no vote before its upgrade. See `%s`.", other.GetName(), f.command)
+	default:
+		f.command = "tarn setup --invite --lost " + other.GetName()
 		t.addProblem(f, "this server goes on without %s: it was said to be off, and joins by itself when it is back. If it is lost for good, run `%s`.", other.GetName(), f.command)
 	}
 }

@@ -18,6 +18,20 @@ type NodeUpkeep struct {
 	Backup        *tarnv1.OverdueBackup
 	Disk          *tarnv1.DiskTrouble
 	KeystoneError string
+	// Version is the node's release, and CommandVersion the newest that it can apply. Both are as last
+	// heard, and zero if the node has never answered.
+	Version        string
+	CommandVersion uint32
+}
+
+// FindNode returns the entry of a node, or the zero value.
+func FindNode(all []NodeUpkeep, id string) NodeUpkeep {
+	for _, n := range all {
+		if n.ID == id {
+			return n
+		}
+	}
+	return NodeUpkeep{}
 }
 
 // The authority's end is a warning from authorityWarning before it, and critical from authorityAlarm.
@@ -28,6 +42,7 @@ const (
 
 func (t *tally) checkNodesUpkeep() {
 	for _, n := range t.Nodes {
+		t.checkNodeVersion(n)
 		if left := n.AuthorityEnds.AsTime().Sub(t.now); n.AuthorityEnds != nil && left < authorityWarning {
 			f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_AUTHORITY_ENDS, about: aboutNode(n.ID, n.Address), command: "tarn pki renew"}
 			if left < authorityAlarm {

@@ -75,6 +75,7 @@ func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStat
 	}
 	if machines {
 		fmt.Fprintf(w, "quorum    %s\n", strings.Join(quorumLines(s), "\n          "))
+		printVersions(w, s.GetRaftServers(), a.knownHosts(ctx))
 	}
 	for _, p := range s.GetProblems() {
 		fmt.Fprintf(w, "problem   %s\n", command.Printable(p))
