@@ -74,7 +74,7 @@ func (h *harness) serveAgent(a *fakeAgent, name, zone string) *fakeAgent {
 
 func (a *fakeAgent) register(name, zone, address string) error {
 	_, err := a.cl.Agent.Register(context.Background(), &tarnv1.RegisterRequest{Host: &tarnv1.Host{
-		Id: a.id, Name: name, AvailabilityZone: zone, Address: "127.0.0.1:1", Backend: "dir", SessionId: a.session,
+		Id: a.id, Name: name, AvailabilityZone: zone, Address: a.h.agentPort, Backend: "dir", SessionId: a.session,
 		FenceClass: a.class, GossipAddress: address, Machine: a.machine,
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", ReplicationDomain: "test", TotalCapacityGib: 1_000_000, FreeCapacityGib: 1_000_000,

@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -22,7 +23,7 @@ func lonely(t *testing.T, off string) *harness {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &harness{t: t, ca: ca}
+	h := &harness{t: t, ca: ca, agentPort: testenv.ClosedPort(t)}
 	cfg := h.config([]net.Listener{socket(t)}, 0)
 	cfg.Lease = controlplane.LeaseConfig{
 		Duration: 600 * time.Millisecond, Wait: 1700 * time.Millisecond, Renew: 100 * time.Millisecond, Margin: 200 * time.Millisecond,

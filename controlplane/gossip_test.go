@@ -18,6 +18,7 @@ import (
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
 	"tarn/internal/config"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -69,7 +70,7 @@ func register(t *testing.T, h *harness, id string) {
 	t.Helper()
 	agent := h.as(identity.Subject{Role: identity.RoleAgent, ID: id})
 	_, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: &tarnv1.Host{
-		Id: id, Name: "alpha", AvailabilityZone: "z", Address: "127.0.0.1:7500", Backend: "dir", SessionId: "one",
+		Id: id, Name: "alpha", AvailabilityZone: "z", Address: testenv.ClosedPort(t), Backend: "dir", SessionId: "one",
 		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER,
 		Pools:      []*tarnv1.Pool{{Name: "tank", TotalCapacityGib: 10, FreeCapacityGib: 10, Health: "ONLINE", StorageProtocol: "NFS"}},
 	}})

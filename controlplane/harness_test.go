@@ -19,6 +19,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 )
 
 // TestMain keeps the nodes' files in memory. Heartbeats wait for the log to be synced: a
@@ -35,6 +36,8 @@ type harness struct {
 	t     testing.TB
 	ca    *identity.CA
 	nodes []*runningNode
+	// agentPort is the address that the hosts of fake agents register.
+	agentPort string
 }
 
 type runningNode struct {
@@ -65,7 +68,7 @@ func newHarness(t testing.TB, size int, change ...func(*controlplane.Config)) *h
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &harness{t: t, ca: ca}
+	h := &harness{t: t, ca: ca, agentPort: testenv.ClosedPort(t)}
 	sockets := make([]net.Listener, size)
 	for i := range sockets {
 		sockets[i] = socket(t)

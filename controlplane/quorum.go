@@ -37,6 +37,7 @@ type quorum struct {
 func (n *Node) openQuorum() error {
 	p, err := pair.Open(pair.Config{
 		Dir: RaftDir(n.cfg.DataDir), ID: n.id, Boot: cmp.Or(n.cfg.Machine, machine.Boot()), Cluster: n.consensus, Ask: n.peers.node, Logger: n.log,
+		SignOfLife: n.signs.Of,
 	}, func() error {
 		return consensus.Recover(n.offlineConsensus(), []consensus.Server{{ID: n.id, Addr: n.cfg.Advertise}})
 	})

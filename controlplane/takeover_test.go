@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"connectrpc.com/connect"
+
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
@@ -147,4 +149,40 @@ func TestServerThatReturnsTooOldWaitsForItsUpgrade(t *testing.T) {
 			return s.GetVoter() && s.GetVersion() == "upgraded"
 		})
 	})
+}
+
+// A listener that reads nothing behaves like a server behind a line that drops large packets.
+func TestTakeoverRefusesAServerThatAcceptsConnections(t *testing.T) {
+	t.Parallel()
+	p := newTwoServers(t)
+	p.listenAsS2()
+	if got := p.awaitProblem("MTU"); strings.Contains(got.GetText()+got.GetCommand(), "tarn takeover") {
+		t.Errorf("a takeover is advised: %v", got)
+	}
+	_, err := p.op.Operator.TakeOver(t.Context(), &tarnv1.TakeOverRequest{Off: []string{"S2"}})
+	if connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.Contains(err.Error(), "MTU") {
+		t.Fatalf("the takeover: %v", err)
+	}
+	p.takeOver(&tarnv1.TakeOverRequest{Off: []string{"s2"}, IgnoreOpenPort: true})
+	p.awaitProblem("both may take writes")
+}
+
+func TestTakeoverChangesNothingWhileTheOtherAnswers(t *testing.T) {
+	t.Parallel()
+	p := newTwoServers(t)
+	p.startAgain(p.s2)
+	p.leader()
+	p.await("its answer", func() bool { return p.status().GetNode().GetWaitsFor() == "" })
+	node, err := p.op.Operator.TakeOver(t.Context(), &tarnv1.TakeOverRequest{Off: []string{"s2"}})
+	if other := node.GetOther(); err != nil || other.GetSilent() || other.GetSaidOffAt() != nil {
+		t.Errorf("%v, %v", other, err)
+	}
+}
+
+func TestTakeoverGoesOnIfAnotherNodeHasTheAddress(t *testing.T) {
+	t.Parallel()
+	p := newTwoServers(t)
+	p.serveAsS2(oldNode{id: "another"})
+	p.await("the other node's answer", func() bool { return p.status().GetNode().GetOther().GetReplaced() })
+	p.takeOver(&tarnv1.TakeOverRequest{Off: []string{"s2"}})
 }

@@ -49,6 +49,7 @@ func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest
 	// Clear the output-only fields. The state machine would store them, and teaching it otherwise
 	// would need a new command version.
 	req.GetHost().AnotherLifeAt, req.GetHost().Refused, req.GetHost().UnreachableAt = nil, nil, nil
+	req.GetHost().SignOfLife = nil
 	if stored, ok := s.State.View().Host(req.GetHost().GetId()); ok && stored.GetSessionId() != req.GetHost().GetSessionId() {
 		s.Soft.Arrives(stored.GetId(), req.GetHost().GetSessionId(), time.Now())
 	}

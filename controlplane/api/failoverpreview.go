@@ -33,6 +33,11 @@ func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailover
 	if lost.Unheard > 0 {
 		out.UnheardFor = durationpb.New(lost.Unheard)
 	}
+	for _, h := range sc.hosts {
+		if sign := s.silentHostsSign(h.GetId()); sign != nil {
+			out.SignsOfLife = append(out.SignsOfLife, sign)
+		}
+	}
 	for _, f := range lost.Shares {
 		out.Shares = append(out.Shares, describeFailover(v, f))
 	}

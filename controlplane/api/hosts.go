@@ -55,6 +55,7 @@ func (s *hosts) expand(v *raftfsm.View, stored *tarnv1.Host, heard func() *obser
 		h.LastReportAt, h.FenceClassNow, h.FenceTrouble = timestamppb.New(seen.At), seen.FenceClass, seen.FenceTrouble
 	}
 	h.AnotherLifeAt, h.Refused, h.UnreachableAt = nil, nil, s.unreachableAt(h)
+	h.SignOfLife = s.silentHostsSign(h.GetId())
 	if at, _ := s.Soft.OtherLife(h.GetId(), time.Now()); !at.IsZero() {
 		h.AnotherLifeAt = timestamppb.New(at)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -42,10 +43,14 @@ func (s *replicas) checkOwnerResponds(v *raftfsm.View, who gate.Caller, share *t
 	if !forecast.Silent {
 		return nil
 	}
-	return &ownerSilentError{text: forecast.Refusal(target.GetId(), who.IsOperator()), detail: ownerSilentDetail(forecast, who)}
+	refusal := &ownerSilentError{text: forecast.Refusal(target.GetId(), who.IsOperator()), detail: s.ownerSilentDetail(forecast, who)}
+	if sign := refusal.detail.GetSignOfLife(); sign != nil {
+		refusal.text = display.SignOfLife(sign) + ". Otherwise: " + refusal.text
+	}
+	return refusal
 }
 
-func ownerSilentDetail(f reconcile.Forecast, who gate.Caller) *tarnv1.OwnerSilent {
+func (c *core) ownerSilentDetail(f reconcile.Forecast, who gate.Caller) *tarnv1.OwnerSilent {
 	out := &tarnv1.OwnerSilent{
 		SilentFor: durationpb.New(f.SilentFor), TakeoverIn: durationpb.New(f.TakeoverIn), MissingProof: f.Missing, Loss: f.Loss,
 	}
@@ -53,7 +58,7 @@ func ownerSilentDetail(f reconcile.Forecast, who gate.Caller) *tarnv1.OwnerSilen
 		out.Behind = durationpb.New(f.BeforeSilence())
 	}
 	if who.IsOperator() {
-		out.Host = f.Host.GetName()
+		out.Host, out.SignOfLife = f.Host.GetName(), c.silentHostsSign(f.Host.GetId())
 	}
 	return out
 }

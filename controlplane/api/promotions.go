@@ -32,7 +32,7 @@ func (s *replicas) PreviewPromotion(ctx context.Context, req *tarnv1.GetRequest)
 	out := &tarnv1.PromotionPreview{}
 	forecast := reconcile.Foresee(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), target)
 	if forecast.Silent {
-		out.OwnerSilent = ownerSilentDetail(forecast, who)
+		out.OwnerSilent = s.ownerSilentDetail(forecast, who)
 	}
 	if forecast.Silent && forecast.Loss != nil {
 		out.Consent = &tarnv1.Consent{HeadGuid: forecast.Loss.GetKeptGuid()}

@@ -57,6 +57,20 @@ func (c *core) takesConnections(ctx context.Context, address string) bool {
 
 // TakeOver implements tarnv1connect.OperatorServiceHandler, on any node.
 func (s *operators) TakeOver(ctx context.Context, req *tarnv1.TakeOverRequest) (*tarnv1.ControlNode, error) {
+	node, err := s.Quorum.Node()
+	if err != nil {
+		return nil, err
+	}
+	var open []port
+	if !req.GetIgnoreOpenPort() {
+		open = s.openPorts(ctx, portsSaidOff(s.State.View(), node, req.GetOff()))
+	}
+	if len(open) > 0 {
+		if other := node.GetOther(); open[0].id == other.GetId() && !other.GetSilent() {
+			return node, nil // the caller sees that the other node answers
+		}
+		return nil, notOff(open[0])
+	}
 	if err := s.Quorum.TakeOver(ctx, req.GetOff()); err != nil {
 		return nil, err
 	}

@@ -94,6 +94,8 @@ type Config struct {
 	// Behind describes the members that are too old for the cluster to raise its command version.
 	Behind func() []string
 	Upkeep Upkeep
+	// Signs is filled by WatchSilentServers.
+	Signs *SignsOfLife
 	// OtherRules describes the members that use a different authorization policy.
 	OtherRules func() []string
 	// LeaseDuration is the length of the leases that RenewLease grants, counted from the sending of

@@ -39,6 +39,7 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	in.Rules, in.Behind, in.OtherRules = c.Policies.Policy(), c.Behind(), c.OtherRules()
 	in.Refused, in.Receivers, in.HeldOrders = c.refusals(v), receiversWithProgress(v), c.heldOrders
 	in.Nodes, in.RenewEnded, in.ScrubWithin = c.Upkeep.nodes(), c.Upkeep.RenewEnded, c.Upkeep.ScrubWithin
+	in.SignOfLife = c.silentHostsSign
 	if c.Authority.CA == nil { // it renews nothing
 		in.RenewEnded = 0
 	}

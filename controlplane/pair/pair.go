@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/consensus"
+	"tarn/internal/display"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -36,8 +37,10 @@ type Config struct {
 	Boot    string
 	Cluster Cluster
 	// Ask calls GetNode on another node. The error wraps ErrSilent if no response arrives.
-	Ask    func(ctx context.Context, addr string) (*tarnv1.ControlNode, error)
-	Logger *slog.Logger
+	Ask func(ctx context.Context, addr string) (*tarnv1.ControlNode, error)
+	// SignOfLife returns the evidence that the server of a silent node is not off, or nil.
+	SignOfLife func(id string) *tarnv1.SignOfLife
+	Logger     *slog.Logger
 }
 
 var (
@@ -85,8 +88,9 @@ type Pair struct {
 	change loop.Turn // serializes updates; readers do not take it
 	other  atomic.Pointer[record]
 	// Results of the last poll of the other node. silent: it did not respond. rival: it has a cluster
-	// in which this node has no vote. left: it no longer waits for this node.
-	silent, rival, left atomic.Bool
+	// in which this node has no vote. left: it no longer waits for this node. replaced: another
+	// node responded in its place.
+	silent, rival, left, replaced atomic.Bool
 }
 
 // Open reads the record of the other node, and makes any pending change to the Raft log, which must
@@ -139,10 +143,19 @@ func (p *Pair) Other() *tarnv1.OtherNode {
 		return nil
 	}
 	out := &tarnv1.OtherNode{Id: r.ID, Name: r.name(), Address: r.Addr, Silent: p.silent.Load(), SaidBeforeBoot: p.Unsure()}
+	out.Replaced, out.SignOfLife = p.replaced.Load(), p.signOfLife()
 	if r.off() {
 		out.SaidOffAt = timestamppb.New(r.SaidOff)
 	}
 	return out
+}
+
+// signOfLife returns the evidence that the other server is not off, if its node is silent.
+func (p *Pair) signOfLife() *tarnv1.SignOfLife {
+	if !p.silent.Load() {
+		return nil
+	}
+	return p.cfg.SignOfLife(p.other.Load().ID)
 }
 
 // Unsure reports whether this machine has rebooted since its takeover, so that the other server may
@@ -177,18 +190,25 @@ func (p *Pair) Excludes(id string) bool {
 	return !has(servers, id)
 }
 
+const whileMissing = "Servers that have run since go on serving their shares; nothing else is served or changed"
+
 // Advice returns instructions if an operator has to make a decision, and "" otherwise.
 func (p *Pair) Advice() string {
-	r := p.other.Load()
+	r, sign := p.other.Load(), p.signOfLife()
+	missing := r.ID != "" && !r.Joining && !r.off() && p.silent.Load()
 	switch {
 	case r.off() && p.rival.Load() && p.left.Load():
 		return fmt.Sprintf("%s has given this server up for lost, and both may take writes: run `tarn setup --invite` there, and `tarn setup --rejoin TOKEN` here", r.name())
 	case r.off() && p.rival.Load():
 		return fmt.Sprintf("both this server and %s have taken over, and both may take writes: reboot the one whose writes since then are to be put aside", r.name())
+	case p.Unsure() && sign != nil:
+		return fmt.Sprintf("%s may have taken over while this server was off, so nothing is served here. %s", r.name(), display.SignOfLife(sign))
 	case p.Unsure():
 		return fmt.Sprintf("%s may have taken over while this server was off, so nothing is served here: start it, or make sure that it is off and run `tarn takeover --%[1]s-is-off`", r.name())
-	case r.ID != "" && !r.Joining && !r.off() && p.silent.Load():
-		return fmt.Sprintf("%s does not answer. Servers that have run since go on serving their shares; nothing else is served or changed. Start it, or make sure that it is off and run `tarn takeover --%[1]s-is-off`", r.name())
+	case missing && sign != nil:
+		return fmt.Sprintf("%s does not answer. %s. %s", r.name(), whileMissing, display.SignOfLife(sign))
+	case missing:
+		return fmt.Sprintf("%s does not answer. %s. Start it, or make sure that it is off and run `tarn takeover --%[1]s-is-off`", r.name(), whileMissing)
 	}
 	return ""
 }

@@ -20,6 +20,7 @@ type server struct {
 	name, dir, boot string
 	members         []consensus.Server
 	away            bool
+	sign            *tarnv1.SignOfLife // while it is away
 	peer            *server
 }
 
@@ -62,8 +63,9 @@ func (s *server) start() {
 		s.members = nil
 	}
 	var err error
-	s.Pair, err = Open(Config{Dir: s.dir, ID: s.name, Boot: s.boot, Cluster: s, Ask: s.peer.answer, Logger: slog.New(slog.DiscardHandler)},
-		func() error { s.members = []consensus.Server{member(s.name, true)}; return nil })
+	cfg := Config{Dir: s.dir, ID: s.name, Boot: s.boot, Cluster: s, Ask: s.peer.answer, Logger: slog.New(slog.DiscardHandler)}
+	cfg.SignOfLife = func(string) *tarnv1.SignOfLife { return s.peer.sign }
+	s.Pair, err = Open(cfg, func() error { s.members = []consensus.Server{member(s.name, true)}; return nil })
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -170,4 +172,19 @@ func TestOneOfTwoTakeoversGivesWay(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestNoTakeoverIsAdvisedFromAServerThatLives(t *testing.T) {
+	s1, s2 := two(t)
+	s2.away, s2.sign = true, &tarnv1.SignOfLife{Name: "s2", Address: "s2:7400"}
+	check := func(when string) {
+		meet(s1)
+		if advice := s1.Advice(); !strings.Contains(advice, "MTU") || strings.Contains(advice, "tarn takeover") {
+			t.Errorf("%s: %q", when, advice)
+		}
+	}
+	check("before a takeover")
+	s1.takeOver()
+	s1.reboot()
+	check("after a takeover and a boot")
 }

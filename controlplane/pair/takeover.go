@@ -118,7 +118,8 @@ func (p *Pair) poll(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	p.silent.Store(errors.Is(err, ErrSilent) || err == nil && said.GetId() != r.ID)
+	p.replaced.Store(err == nil && said.GetId() != r.ID)
+	p.silent.Store(errors.Is(err, ErrSilent) || p.replaced.Load())
 	p.rival.Store(said.GetId() == r.ID && p.wentOnAlone(said))
 	p.left.Store(said.GetOther().GetId() != p.cfg.ID)
 	if said.GetId() != r.ID {

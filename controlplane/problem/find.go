@@ -37,6 +37,8 @@ type Input struct {
 	Nodes              []NodeUpkeep
 	// RenewEnded and ScrubWithin are those of api.Upkeep.
 	RenewEnded, ScrubWithin time.Duration
+	// SignOfLife returns the evidence that a silent host is not off, or nil.
+	SignOfLife func(hostID string) *tarnv1.SignOfLife
 	// KeepsOldStates reports whether a host removes no snapshots by age, since its clock is off by that much.
 	KeepsOldStates func(hostID string, off time.Duration) bool
 }

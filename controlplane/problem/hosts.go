@@ -68,6 +68,11 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 			t.addProblem(f, "host %s is down: %s.%s", name, why, alone)
 			return
 		}
+		if sign := t.signOfLife(h); sign != nil {
+			f.command = "tarn doctor"
+			t.addProblem(f, "host %s is down: its agent has stopped reporting.%s %s.", name, alone, display.SignOfLife(sign))
+			return
+		}
 		t.addProblem(f, "host %s is down: its agent has stopped reporting.%s Start the agent. If the host is lost for good, run `tarn host replace %[1]s --to HOST` or `tarn host drain %[1]s`.", name, alone)
 		return
 	}
@@ -82,6 +87,19 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 			t.checkPool(h, p, seen)
 		}
 	}
+}
+
+// signOfLife returns the evidence that one of these hosts is silent but not off, or nil. Only operators get it.
+func (t *tally) signOfLife(hosts ...*tarnv1.Host) *tarnv1.SignOfLife {
+	if t.SignOfLife == nil {
+		return nil
+	}
+	for _, h := range hosts {
+		if sign := t.SignOfLife(h.GetId()); sign != nil {
+			return sign
+		}
+	}
+	return nil
 }
 
 // checkHostReport finds the problems in a host's last report.

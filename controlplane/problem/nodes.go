@@ -3,6 +3,7 @@ package problem
 import (
 	"time"
 
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -49,6 +50,9 @@ func (t *tally) checkQuorum() {
 	case t.isTooOld(FindNode(t.Nodes, other.GetId())):
 		f.command = "tarn runbook upgrade"
 		t.addProblem(f, "this server goes on without %s: it gets no vote before its upgrade. See `%s`.", other.GetName(), f.command)
+	case other.GetSignOfLife() != nil:
+		f.command = "tarn doctor"
+		t.addProblem(f, "this server goes on without %s, and both may take writes. %s.", other.GetName(), display.SignOfLife(other.GetSignOfLife()))
 	default:
 		f.command = "tarn setup --invite --lost " + other.GetName()
 		t.addProblem(f, "this server goes on without %s: it was said to be off, and joins by itself when it is back. If it is lost for good, run `%s`.", other.GetName(), f.command)
@@ -58,7 +62,9 @@ func (t *tally) checkQuorum() {
 // checkLeader adds a problem if the control plane has no leader or is waiting for another node.
 func (t *tally) checkLeader() {
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, about: t.aboutCluster(), command: "tarn runbook lost quorum"}
-	if other := t.out.GetNode().GetOther(); other.GetSilent() {
+	if other := t.out.GetNode().GetOther(); other.GetSignOfLife() != nil {
+		f.command = "tarn doctor"
+	} else if other.GetSilent() {
 		f.command = "tarn takeover --" + other.GetName() + "-is-off"
 	}
 	switch waits := t.out.GetNode().GetWaitsFor(); {

@@ -113,6 +113,9 @@ func (t *tally) checkOutages() {
 	})
 	for _, o := range all {
 		advice, command := o.remedy()
+		if sign := t.signOfLife(o.host); sign != nil && o.why.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST {
+			advice, command = display.SignOfLife(sign), "tarn doctor"
+		}
 		if t.Refused[o.host.GetId()] != nil && o.host.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !t.View.Revoked(o.host.GetId()) { // it is not off
 			advice, command = "Its agent runs, and is refused: `tarn host show "+o.host.GetName()+"` says why", "tarn host show "+o.host.GetName()
 		}

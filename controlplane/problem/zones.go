@@ -166,6 +166,9 @@ func (t *tally) checkZones() {
 			f.command = "tarn zone failover " + word
 			advice = "Start its hosts, or run `" + f.command + "`"
 		}
+		if sign := t.signOfLife(z.hosts...); sign != nil {
+			advice += ". But " + display.SignOfLife(sign)
+		}
 		t.addProblem(f, "zone %s is down: none of its %d hosts reports.%s %s.", name, len(z.hosts), z.effects(), advice)
 	}
 }

@@ -74,6 +74,7 @@ func previewFailover(v *visit) (*preview, error) {
 		return p, nil
 	}
 	p.Losses = []string{"Each share loses the writes that are listed below, and those accepted since the last contact."}
+	p.warnOfLife(plan.GetSignsOfLife()...)
 	p.force(v, name, plan.GetMissingProof(), plan.GetTakeoverIn())
 	return p, nil
 }

@@ -59,6 +59,7 @@ func previewPromote(v *visit) (*preview, error) {
 		p.Command += " --force --reason WHY"
 		p.Effects = []string{fmt.Sprintf("The active replica on %s has not answered for %s, so it cannot send its last writes.", from, display.Duration(silent.GetSilentFor()))}
 		p.Losses = []string{"This loses " + cmp.Or(display.FailoverLoss(silent.GetBehind(), silent.GetLoss()), "an unknown amount") + ", and the writes accepted since the last contact."}
+		p.warnOfLife(silent.GetSignOfLife())
 		p.force(v, from, silent.GetMissingProof(), silent.GetTakeoverIn())
 		return p, nil
 	}
@@ -71,6 +72,15 @@ func previewPromote(v *visit) (*preview, error) {
 		p.Effects = append(p.Effects, "The share has no service address, so clients have to mount it from its new host.")
 	}
 	return p, nil
+}
+
+// warnOfLife adds the evidence that a silent host is not off. It skips nil.
+func (p *preview) warnOfLife(signs ...*tarnv1.SignOfLife) {
+	for _, sign := range signs {
+		if sign != nil {
+			p.Losses = append(p.Losses, display.SignOfLife(sign)+".")
+		}
+	}
 }
 
 // force adds the proof and the rights that a forced promotion away from host needs.

@@ -12,6 +12,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/internal/cause"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -70,7 +71,11 @@ func CheckStopped(lost *tarnv1.PreviewFailoverResponse, attested bool) error {
 	if lost.GetMissingProof() != tarnv1.MissingProof_MISSING_PROOF_ATTESTATION || attested && len(lost.GetLostPools()) == 0 {
 		return nil
 	}
-	return refused(cause.NeedsConsent, "nothing was done: %s may still be writing, for nothing on it ends a lease", Place(lost)).
+	evidence := ""
+	if signs := lost.GetSignsOfLife(); len(signs) > 0 {
+		evidence = ". " + display.NotOff(signs[0])
+	}
+	return refused(cause.NeedsConsent, "nothing was done: %s may still be writing, for nothing on it ends a lease%s", Place(lost), evidence).
 		next("switch it off, and attest that it is down")
 }
 

@@ -1,4 +1,4 @@
-// Package machine identifies the current boot of this machine.
+// Package machine identifies the current boot of this machine, and tells machines apart by their addresses.
 package machine
 
 import (

@@ -162,6 +162,7 @@ func (p *failoverPlan) print(a *app, attested bool) error {
 		fmt.Fprintf(a.stderr, "%s is alive, and serves %s. If it were lost now:\n", name, command.Plural(len(p.lost.GetShares()), "share"))
 		return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 	}
+	a.warnOfLife(p.lost.GetSignsOfLife()...)
 	if pools, since := p.lost.GetLostPools(), command.ShortDuration(p.lost.GetSilentFor().AsDuration()); len(pools) > 0 {
 		fmt.Fprintf(a.stderr, "pool %s of %s has been gone or suspended for %s", strings.Join(pools, " and "), name, since)
 	} else {

@@ -16,6 +16,7 @@ import (
 	"tarn/controlplane/workflow"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
+	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -154,11 +155,11 @@ func (c *hostReplace) awaitReplaced(ctx context.Context, a *app, r workflow.Repl
 func (a *app) removeNodeOf(ctx context.Context, h *tarnv1.Host, member bool) error {
 	s, err := a.api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
 	id := ""
-	if other := s.GetNode().GetOther(); other.GetSaidOffAt() != nil && sameMachine(other.GetAddress(), h.GetAddress()) {
+	if other := s.GetNode().GetOther(); other.GetSaidOffAt() != nil && machine.SameAddress(other.GetAddress(), h.GetAddress()) {
 		id = other.GetId()
 	}
 	for _, m := range s.GetRaftServers() {
-		if member && sameMachine(m.GetAddress(), h.GetAddress()) {
+		if member && machine.SameAddress(m.GetAddress(), h.GetAddress()) {
 			id = m.GetId()
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 	"tarn/internal/config"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -196,7 +197,7 @@ func (s *server) register(name, id, zone string, types []tarnv1.ReplicationType)
 	defer cancel()
 	session := uuid.NewString()
 	_, err = api.Agent.Register(ctx, &tarnv1.RegisterRequest{Host: &tarnv1.Host{
-		Id: id, Name: name, AvailabilityZone: zone, Address: "127.0.0.1:1", Backend: "dir", SessionId: session,
+		Id: id, Name: name, AvailabilityZone: zone, Address: testenv.ClosedPort(s.t), Backend: "dir", SessionId: session,
 		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER,
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", Guid: "1", ReplicationDomain: "test", TotalCapacityGib: 100, FreeCapacityGib: 100,

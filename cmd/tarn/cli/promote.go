@@ -29,7 +29,7 @@ type promoteCmd struct {
 // Run prints the plan of a promotion, starts it, and waits until the share is served by its former copy.
 func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	if node := anyNode(ctx, a.api); node.GetOther().GetSilent() && node.GetWaitsFor() != "" {
-		return ownerIsDead(node.GetOther().GetName())
+		return ownerIsSilent(node.GetOther().GetName(), node.GetOther().GetSignOfLife())
 	}
 	s, err := a.share(ctx, c.Share)
 	if err != nil {
@@ -74,11 +74,6 @@ func (c *promoteCmd) refuseBackup(ctx context.Context, a *app, s *tarnv1.Share) 
 		}
 	}
 	return fail(exitRefused, "%s is a backup, which never moves", c.Share).next("`tarn recover %s --from %s` brings its data back as new datasets", shellWord(c.Share), cmp.Or(c.To, from))
-}
-
-func ownerIsDead(host string) error {
-	return fail(exitRefused, "%s does not answer, so it cannot send its last writes", host).
-		next("start it, or make sure that it is off and run: tarn takeover --%s-is-off", host)
 }
 
 // target returns the replica at --to, or else the only one that can be promoted.
@@ -131,12 +126,13 @@ func (c *promoteCmd) plan(ctx context.Context, a *app, s *tarnv1.Share, to *tarn
 	from := all[max(0, slices.IndexFunc(all, isActive))]
 	host, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: from.GetHostId()}) // only operators see hosts
 	if host.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !c.Force {
-		return ownerIsDead(host.GetName())
+		return ownerIsSilent(host.GetName(), host.GetSignOfLife())
 	}
 	preview, err := c.check(ctx, a, to)
 	if err != nil {
 		return err
 	}
+	a.warnOfLife(preview.GetOwnerSilent().GetSignOfLife())
 	old, heir, members := display.PlaceAmong(from, all), display.PlaceAmong(to, all), ""
 	if s.GetTree() != nil {
 		members = ", with " + command.Plural(int(s.GetMembers()), "member") + ","

@@ -94,6 +94,9 @@ func (c *promoteFlags) promote(ctx context.Context, a *app, replica string) (*ta
 		return nil, err
 	}
 	req, err := c.request(id)
+	if err == nil && c.AttestHostIsDown {
+		err = a.questionAttestation(ctx, id)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,14 +12,16 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type takeoverCmd struct {
 	command.YesFlag
-	Off     []string      `help:"Attest that you have made sure that this server is off; the same as --NAME-is-off. Repeatable; audited." placeholder:"NAME"`
-	Reason  string        `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
-	Timeout time.Duration `help:"How long to wait for each step." default:"5m"`
+	Off            []string      `help:"Attest that you have made sure that this server is off; the same as --NAME-is-off. Repeatable; audited." placeholder:"NAME"`
+	IgnoreOpenPort bool          `help:"Go on although that server accepts connections, as when another machine has its address now."`
+	Reason         string        `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
+	Timeout        time.Duration `help:"How long to wait for each step." default:"5m"`
 }
 
 var offFlag = regexp.MustCompile(`^--([^=]+)-is-off$`)
@@ -38,8 +39,10 @@ func expandOffFlags(args []string) []string {
 // off. It can be repeated.
 func (c *takeoverCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 	if len(c.Off) == 0 {
+		other := anyNode(ctx, api).GetOther()
+		a.warnOfLife(other.GetSignOfLife())
 		return usage("which server is off?").next("make sure that it is, for one that is only cut off goes on taking writes; then `tarn takeover --%s-is-off`",
-			cmp.Or(anyNode(ctx, api).GetOther().GetName(), "NAME"))
+			cmp.Or(other.GetName(), "NAME"))
 	}
 	other, err := c.continueWithoutPeer(ctx, a)
 	if err != nil {
@@ -65,7 +68,7 @@ func (c *takeoverCmd) Run(ctx context.Context, a *app, api *client.Client) error
 // continueWithoutPeer asks the control plane to continue without the node that is off, and returns
 // that node. It returns nil if no node has to be excluded.
 func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (*tarnv1.OtherNode, error) {
-	node, err := a.api.Operator.TakeOver(ctx, &tarnv1.TakeOverRequest{Off: c.Off})
+	node, err := a.api.Operator.TakeOver(ctx, &tarnv1.TakeOverRequest{Off: c.Off, IgnoreOpenPort: c.IgnoreOpenPort})
 	switch other := node.GetOther(); {
 	case err != nil:
 		return nil, err
@@ -92,16 +95,8 @@ func (c *takeoverCmd) hosts(all []*tarnv1.Host, other *tarnv1.OtherNode) ([]*tar
 		}
 	}
 	return slices.DeleteFunc(all, func(h *tarnv1.Host) bool {
-		return !c.isNamed(h.GetName()) && !sameMachine(h.GetAddress(), other.GetAddress())
+		return !c.isNamed(h.GetName()) && !machine.SameAddress(h.GetAddress(), other.GetAddress())
 	}), nil
-}
-
-// sameMachine reports whether two host:port addresses have the same host. Loopback addresses never
-// match, because they do not identify a machine.
-func sameMachine(a, b string) bool {
-	x, _, _ := net.SplitHostPort(a)
-	y, _, _ := net.SplitHostPort(b)
-	return x == y && x != "" && x != "localhost" && !net.ParseIP(x).IsLoopback()
 }
 
 // move fails over the shares of host h. It first waits until the leader considers h silent and has the

@@ -10,12 +10,15 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"tarn/agent"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -151,7 +154,7 @@ func (e *examination) checkNode(ctx context.Context, address string) install.Fin
 	node, err := askNode(ctx, e.material, []string{address}, e.ids)
 	switch off := time.Since(node.GetNow().AsTime()).Abs(); {
 	case err != nil:
-		return install.Wrong("node", "tarn doctor, there", "%s: %s", address, command.ErrorText(err))
+		return unanswered(address, err)
 	case len(node.GetUnreached()) > 0:
 		return install.Wrong("address", "start the daemon, and let its port through the firewall", "the node at %s does not reach %s", address, strings.Join(node.GetUnreached(), ", "))
 	case off > time.Minute:
@@ -163,6 +166,14 @@ func (e *examination) checkNode(ctx context.Context, address string) install.Fin
 		return install.Fine("node", "%s answers", strings.TrimSpace(node.GetName()+" "+address))
 	}
 	return install.Fine("node", "%s answers, and reaches this machine", strings.TrimSpace(node.GetName()+" "+address))
+}
+
+// unanswered describes the failed call of a node that has just accepted a connection.
+func unanswered(address string, err error) install.Finding {
+	if connect.IsWireError(err) {
+		return install.Wrong("node", "tarn doctor, there", "%s: %s", address, command.ErrorText(err))
+	}
+	return install.Wrong("node", display.CheckLine, "%s accepts connections, so it is not off, but does not answer: %s", address, command.ErrorText(err))
 }
 
 // askNode calls GetNode on the first node that answers. It authenticates with m, and asks the node to

@@ -97,6 +97,7 @@ func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *
 		Authority:  api.Authority{CA: ca, CAHash: ca.Hash(), Addresses: none},
 		Upkeep:     api.Upkeep{Address: "node.example:7400", RenewEnded: time.Hour, ScrubWithin: 24 * time.Hour},
 		Gossip:     ringOfTests{},
+		Signs:      new(api.SignsOfLife),
 		Reflection: true, Audit: s.Auditor, Policies: s.policies, Behind: none, OtherRules: none,
 		Measure: func(string, string, time.Duration) {}, Count: func(string, string, int) {}, Placed: func(time.Duration) {},
 	}
