@@ -88,7 +88,7 @@ func (s *replicas) newRecovery(ctx context.Context, req *tarnv1.RecoverSharesReq
 		return nil, gate.Invalid("from_host", "%s is no off-site host; `tarn recover NAME --from %[1]s` makes a new share of one of its copies", r.from.GetName())
 	case r.fromPool != "" && !slices.ContainsFunc(r.from.GetPools(), func(p *tarnv1.Pool) bool { return p.GetName() == r.fromPool }):
 		return nil, gate.Invalid("from_host", "%s does not use a pool %s; after `zpool import %[2]s`, `tarn setup --pool %[2]s` there adds it", r.from.GetName(), r.fromPool)
-	case r.to.GetOffsite():
+	case r.to.GetOffsite() && !req.GetList():
 		return nil, gate.Invalid("to_host", "%s is off-site, and cannot take a recovered share", r.to.GetName())
 	case !reported:
 		return nil, gate.Refused(cause.NotReported, "", "host %s has not reported yet: `tarn doctor` there says why", r.to.GetName())
