@@ -42,7 +42,7 @@ type cluster struct {
 }
 
 func drawCluster(r *rand.Rand) cluster {
-	c := cluster{Shape: pick(r, []shape{oneServer, twoServers, twoServers, twoServers, withWitness, withWitness, threeNodes, threeNodes, threeNodes}), Hosts: 2}
+	c := cluster{Shape: pick(r, []shape{oneServer, twoServers, twoServers, twoServers, withWitness, withWitness, threeNodes, threeNodes, threeNodes, threeNodes}), Hosts: 2}
 	switch c.Shape {
 	case oneServer:
 		c.Hosts = 1
@@ -53,7 +53,7 @@ func drawCluster(r *rand.Rand) cluster {
 		c.OldNode = map[bool]string{true: "s1", false: "n1"}[c.Shape == twoServers]
 	}
 	c.Offsite, c.ShortCertificates = r.IntN(3) == 0, r.IntN(3) == 0
-	c.FirstCopy = pick(r, []time.Duration{0, 0, 5 * time.Second, 20 * time.Second})
+	c.FirstCopy = pick(r, []time.Duration{0, 5 * time.Second, 20 * time.Second})
 	c.Latency = pick(r, []time.Duration{0, 0, 0, 2 * time.Millisecond})
 	return c
 }
@@ -65,22 +65,23 @@ func (c cluster) hasThirdVote() bool { return c.Shape == withWitness || c.Shape 
 
 // install makes the machines, with their certificates and pools. All are off.
 func (w *world) install() {
-	ca, err := identity.NewCA("sim")
+	var err error
+	w.ca, err = identity.NewCA("sim")
 	w.must(err)
 	for i := range w.cluster.Hosts {
 		m := w.addMachine(fmt.Sprint("s", i+1))
-		w.installAgent(m, ca, identity.RoleAgent)
+		w.installAgent(m, identity.RoleAgent)
 		if w.cluster.Shape != threeNodes {
-			w.installNode(m, ca)
+			w.installNode(m)
 		}
 	}
 	for i := range map[shape]int{withWitness: 1, threeNodes: 3}[w.cluster.Shape] {
-		w.installNode(w.addMachine(fmt.Sprint("n", i+1)), ca)
+		w.installNode(w.addMachine(fmt.Sprint("n", i+1)))
 	}
 	if w.cluster.Offsite {
-		w.installAgent(w.addMachine("box"), ca, identity.RoleOffsite)
+		w.installAgent(w.addMachine("box"), identity.RoleOffsite)
 	}
-	w.installDesk(ca)
+	w.installDesk()
 }
 
 func (w *world) addMachine(name string) *machine {
@@ -89,32 +90,32 @@ func (w *world) addMachine(name string) *machine {
 	return m
 }
 
-func (w *world) installNode(m *machine, ca *identity.CA) {
+func (w *world) installNode(m *machine) {
 	m.node = &node{daemon: daemon{disk: w.newDisk()}, old: m.name == w.cluster.OldNode}
 	id, err := controlplane.NodeID(m.node.disk)
 	w.must(err)
-	w.issue(ca, m.node.disk, identity.Subject{Role: identity.RoleControl, ID: id})
-	w.must(ca.Save(filepath.Join(m.node.disk, "pki")))
+	w.issue(m.node.disk, identity.Subject{Role: identity.RoleControl, ID: id})
+	w.must(w.ca.Save(filepath.Join(m.node.disk, "pki")))
 	w.nodes = append(w.nodes, m)
 }
 
-func (w *world) installAgent(m *machine, ca *identity.CA, role identity.Role) {
+func (w *world) installAgent(m *machine, role identity.Role) {
 	m.host = &host{daemon: daemon{disk: w.newDisk()}, id: uuid.NewString(), offsite: role == identity.RoleOffsite}
 	m.host.pool.Store(memzfs.New(uint64(len(w.machines)), poolName))
 	subject := identity.Subject{Role: role, ID: m.host.id}
 	if w.cluster.ShortCertificates && !m.host.offsite {
 		subject.TTL = 5 * time.Minute
 	}
-	w.issue(ca, m.host.disk, subject)
+	w.issue(m.host.disk, subject)
 	w.hosts = append(w.hosts, m)
 }
 
 // installDesk makes the operator's machine, which reaches all others.
-func (w *world) installDesk(ca *identity.CA) {
+func (w *world) installDesk() {
 	w.desk = &sockets{net: w.net, ip: netip.MustParseAddr("192.0.2.100")}
 	w.net.change(func() { w.net.powered[w.desk.ip] = true })
 	dir := filepath.Join(w.dir, "desk")
-	w.issue(ca, dir, identity.Subject{Role: identity.RoleOperator, ID: uuid.NewString(), TTL: 365 * 24 * time.Hour})
+	w.issue(dir, identity.Subject{Role: identity.RoleOperator, ID: uuid.NewString(), TTL: 365 * 24 * time.Hour})
 	var err error
 	w.operator, err = identity.LoadMaterial(filepath.Join(dir, "pki"))
 	w.must(err)
@@ -130,10 +131,10 @@ func (w *world) clientOf(nodes ...*machine) *client.Client {
 	return api
 }
 
-func (w *world) issue(ca *identity.CA, disk string, s identity.Subject) {
-	cert, key, err := ca.IssueKey(s)
+func (w *world) issue(disk string, s identity.Subject) {
+	cert, key, err := w.ca.IssueKey(s)
 	w.must(err)
-	w.must(identity.SaveNode(filepath.Join(disk, "pki"), ca.CertPEM(), cert, key))
+	w.must(identity.SaveNode(filepath.Join(disk, "pki"), w.ca.CertPEM(), cert, key))
 }
 
 func (w *world) newDisk() string {

@@ -30,12 +30,12 @@ var faults = []event{
 	{"cut", 10, chooser.links, (*world).cut},
 	{"drop", 2, chooser.links, (*world).drop},
 	{"block", 2, chooser.links, (*world).block},
-	{"mend-links", 4, chooser.ifLinksAreCut, (*world).mendLinks},
+	{"mend-links", 6, chooser.ifLinksAreCut, (*world).mendLinks},
 	{"lose-pool", 2, chooser.anyHost, (*world).losePool},
 	{"freeze", 2, chooser.anyHost, (*world).freeze},
 	{"mend-disks", 4, chooser.ifDisksFail, (*world).mendDisks},
-	{"expire", 3, chooser.hostWithoutRenewals, (*world).expire},
-	{"holidays", 2, chooser.always, (*world).holidays},
+	{"expire", 6, chooser.hostWithoutRenewals, (*world).expire},
+	{"holidays", 3, chooser.always, (*world).holidays},
 	{"upgrade", 3, chooser.oldNode, (*world).upgrade},
 	{"pause-writes", 1, chooser.anyShare, (*world).pauseWrites},
 	{"resume-writes", 1, chooser.always, (*world).resumeWrites},
@@ -67,6 +67,8 @@ type chooser struct {
 	*world
 	r    *rand.Rand
 	tree bool // the schedule has a tree in place of shares
+	// victims are the machines that lose their power, or their links to others.
+	victims []*machine
 }
 
 // when returns no arguments for an event that is possible, and otherwise nil.
@@ -115,9 +117,9 @@ func (c chooser) group() []string {
 
 func (c chooser) running() []string {
 	if c.r.IntN(4) == 0 {
-		return c.group()
+		return namesOf(pick(c.r, [][]*machine{c.victims, c.hosts}))
 	}
-	return c.machineThat((*machine).on)
+	return c.machineThat(func(m *machine) bool { return m.on() && slices.Contains(c.victims, m) })
 }
 
 func (c chooser) stopped() []string {
@@ -129,7 +131,7 @@ func (c chooser) stopped() []string {
 }
 
 func (c chooser) links() []string {
-	from := c.machineThat(func(*machine) bool { return true })
+	from := c.machineThat(func(m *machine) bool { return slices.Contains(c.victims, m) })
 	if to := slices.DeleteFunc(c.group(), func(name string) bool { return name == from[0] }); len(to) > 0 {
 		return append(from, to...)
 	}

@@ -203,7 +203,8 @@ func (s *service) heirsOf(shareID string) []*machine {
 
 func (s *service) ownerIsLed(share *tarnv1.Share, _ *shareFacts) bool {
 	o := &s.w.oracle
-	return !isStopped(share) && s.hosts[o.hostOf(o.ownerOf(share))].led.holds()
+	owner := o.hostOf(o.ownerOf(share))
+	return !isStopped(share) && s.hosts[owner].led.holds() && !o.needsInvitation(owner)
 }
 
 func (s *service) goesOnWithoutLeader(share *tarnv1.Share, f *shareFacts) bool {

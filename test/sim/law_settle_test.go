@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tarn/cmd/tarn/cli"
+	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -37,6 +38,7 @@ func (w *world) settle() {
 	var problems []*tarnv1.Problem
 	for begun := time.Now(); w.verdict == nil; w.wait(2 * time.Second) {
 		w.must(w.boot(nil)) // an agent may still have been stopping
+		w.inviteRefusedHosts()
 		var unsettled error
 		if problems, unsettled = w.checkSettled(); unsettled == nil {
 			break
@@ -49,6 +51,27 @@ func (w *world) settle() {
 	w.oracle.checkAllKept()
 	for _, p := range problems {
 		w.checkCommand(p)
+	}
+}
+
+// needsInvitation reports whether a host's certificate has ended before the log has recorded it. By security.md only a person may
+// let that host in.
+func (o *oracle) needsInvitation(m *machine) bool {
+	record, member := o.log.Host(m.host.id)
+	end := m.host.certificateEnd()
+	return member && time.Now().After(end) && !end.Equal(record.GetCertificateEndsAt().AsTime())
+}
+
+// inviteRefusedHosts does the work of `tarn setup --invite --returning`.
+func (w *world) inviteRefusedHosts() {
+	for _, m := range w.hosts {
+		if !w.oracle.needsInvitation(m) || !w.oracle.service.hosts[m].led.lasts(time.Minute) {
+			continue
+		}
+		w.note("    %s is invited again", m.name)
+		role := map[bool]identity.Role{false: identity.RoleAgent, true: identity.RoleOffsite}[m.host.offsite]
+		w.issue(m.host.disk, identity.Subject{Role: role, ID: m.host.id})
+		w.must(w.restart([]string{m.name}))
 	}
 }
 

@@ -113,16 +113,17 @@ func allEvents() []event { return slices.Concat(faults, calls, treeEvents) }
 // drawnSteps is the number of steps after those that make the shares.
 const drawnSteps = 14
 
-// draw yields random steps. Each schedule leaves a third of the events out, so that the others meet more often.
+// draw yields random steps. Each schedule leaves some of the rarer events out, and every other one spares the machines without
+// a pool, so that the remaining faults meet more often.
 func (c chooser) draw(yield func(step) bool) {
 	for _, s := range c.firstSteps() {
 		if !yield(s) {
 			return
 		}
 	}
-	events := slices.DeleteFunc(allEvents(), func(e event) bool {
-		return e.weight == 0 || e.name != "boot" && e.name != "off" && c.r.IntN(3) == 0
-	})
+	leftOut := pick(c.r, []float64{0.3, 0.6, 0.9})
+	events := slices.DeleteFunc(allEvents(), func(e event) bool { return e.weight == 0 || e.weight < 10 && c.r.Float64() < leftOut })
+	c.victims = pick(c.r, [][]*machine{c.machines, c.hosts})
 	for range drawnSteps {
 		if !yield(c.nextStep(events)) {
 			return
@@ -138,7 +139,7 @@ func (c chooser) nextStep(events []event) step {
 		}
 	}
 	next := pick(c.r, choices)
-	longest := pick(c.r, []time.Duration{200 * time.Millisecond, 3 * time.Second, 10 * time.Second, 30 * time.Second})
+	longest := pick(c.r, []time.Duration{200 * time.Millisecond, 3 * time.Second, 3 * time.Second, 15 * time.Second, 45 * time.Second})
 	next.pause = time.Duration(c.r.Int64N(int64(longest))).Round(10 * time.Millisecond)
 	return next
 }
@@ -149,7 +150,7 @@ func (c chooser) firstSteps() []step {
 	if !c.tree && c.r.IntN(3) == 0 {
 		steps = append(steps, c.shareSteps("b", false)...)
 	}
-	if c.r.IntN(3) > 0 {
+	if c.r.IntN(2) == 0 {
 		steps = append(steps, step{event: "calm"})
 	}
 	return steps
@@ -186,7 +187,7 @@ func playSeed(t *testing.T, seed uint64, tree bool, trace io.Writer) (schedule, 
 	r := rand.New(rand.NewPCG(seed, 0))
 	s := schedule{seed: seed, cluster: drawCluster(r)}
 	s.cluster.Offsite = s.cluster.Offsite || tree && s.cluster.Hosts == 1 // a tree needs a copy
-	v := s.play(t, func(w *world) iter.Seq[step] { return chooser{w, r, tree}.draw }, trace)
+	v := s.play(t, func(w *world) iter.Seq[step] { return chooser{world: w, r: r, tree: tree}.draw }, trace)
 	return s, v
 }
 
