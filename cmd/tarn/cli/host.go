@@ -308,8 +308,9 @@ func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err != nil {
 		return err
 	}
+	alive := c.AttestHostIsDown && a.warnOfLiving(ctx, id)
 	warned, err := a.warnOfForgotten(ctx, id, c.Host)
-	if warned {
+	if warned || alive && err == nil {
 		err = a.Confirm(ctx, c.Yes, "This removes the host; what is on its disks stays there.")
 	}
 	if err != nil {

@@ -216,11 +216,22 @@ func hasFormerHosts(s *tarnv1.RecoveredShare) bool {
 	return len(s.GetRecorded()) == 0 && (len(s.GetGivenUp()) > 0 || s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_FOUND)
 }
 
+func givenUpHosts(plan *tarnv1.Recovery) (names []string) {
+	for _, s := range plan.GetShares() {
+		for _, place := range s.GetGivenUp() {
+			name, _, _ := strings.Cut(place, "#")
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // begin asks for confirmation, hands the trees over if root runs the command on their new host, and starts the recovery.
 func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {
 	question := "Nothing is overwritten."
-	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetGivenUp()) > 0 }) {
+	if hosts := givenUpHosts(plan); len(hosts) > 0 {
 		question = givenUpQuestion
+		a.warnOfLiving(ctx, hosts...)
 	}
 	if err := a.Confirm(ctx, c.Yes, "%s", question); err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"slices"
 
 	"connectrpc.com/connect"
 
@@ -20,6 +21,17 @@ func (a *app) warnOfLife(signs ...*tarnv1.SignOfLife) {
 			fmt.Fprintf(a.stderr, "warning: %s\n", command.Printable(display.SignOfLife(sign)))
 		}
 	}
+}
+
+// warnOfLiving warns of those of the hosts, given by name or id, that are silent and accept connections. It reports whether
+// there are any.
+func (a *app) warnOfLiving(ctx context.Context, hosts ...string) (found bool) {
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(hosts))) {
+		host, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name}) // a host that is gone shows no life
+		a.warnOfLife(host.GetSignOfLife())
+		found = found || host.GetSignOfLife() != nil
+	}
+	return found
 }
 
 // questionAttestation warns if the host that a promotion attests to be off accepts connections. On a terminal
