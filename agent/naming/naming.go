@@ -95,6 +95,18 @@ func Position(name, share string) (epoch, seq uint64) {
 	return epoch, seq
 }
 
+// Epoch returns the epoch whose owner has taken one of the share's snapshots, or 0 if its name does not say.
+func Epoch(name, share string) uint64 {
+	for _, prefix := range []string{FinalPrefix, DivergentPrefix} {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			epoch, _ := strconv.ParseUint(rest[:len(rest)-len(strings.TrimLeft(rest, "0123456789"))], 10, 64)
+			return epoch
+		}
+	}
+	epoch, _ := Position(name, share)
+	return epoch
+}
+
 // IsForeign reports whether a snapshot was taken by another tool, or by hand.
 func IsForeign(name string) bool {
 	return !strings.HasPrefix(name, replicationPrefix) && !strings.HasPrefix(name, "tarn-")

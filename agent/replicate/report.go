@@ -74,7 +74,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	r.DatasetGuid = uint64(w.s.placed().GUID)
 	r.Rejoined = f.received.Lasting() && !f.received.Unbroken() && (w.s.a.GetTree() == nil || w.onlyMembersIn.Load() == w.s.a.GetEpoch())
 	if n.GUID != 0 && !n.Creation.IsZero() {
-		r.HeadCreatedAt = timestamppb.New(n.Creation)
+		r.HeadCreatedAt = timestamppb.New(w.s.completeUntil(n))
 	}
 	if f.ds.Mounted && !w.s.isSource() { // the mounts of a source are not tarn's
 		r.Mountpoint = f.ds.Mountpoint
@@ -98,6 +98,18 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	}
 }
 
+// completeUntil returns the time up to which a snapshot has the share's writes. A former owner may have taken it after it
+// was replaced, and it then lacks all writes of the later epochs.
+func (s *state) completeUntil(v zfs.Version) time.Time {
+	epoch := naming.Epoch(v.Name, s.a.GetShareId())
+	for _, e := range s.a.GetLineage() {
+		if epoch != 0 && e.GetEpoch() > epoch && e.GetAt() != nil && e.GetAt().AsTime().Before(v.Creation) && e.GetBaseGuid() != uint64(v.GUID) {
+			return e.GetAt().AsTime()
+		}
+	}
+	return v.Creation
+}
+
 // describeKey adds to the report whether this host has the key to serve an encrypted share.
 func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
 	if !w.s.needsKey() || w.s.f.ds == nil {
@@ -116,7 +128,7 @@ func (w *Worker) acknowledge(r *tarnv1.ReplicaReport) {
 	n := w.s.head()
 	ack := &tarnv1.DemoteAck{OpId: w.s.a.GetOpId(), Epoch: w.s.a.GetEpoch(), HeadGuid: uint64(n.GUID)}
 	if !n.Creation.IsZero() {
-		ack.HeadCreatedAt = timestamppb.New(n.Creation)
+		ack.HeadCreatedAt = timestamppb.New(w.s.completeUntil(n))
 	}
 	if w.s.a.GetSeal() {
 		r.SealAck = ack
