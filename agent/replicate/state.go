@@ -172,7 +172,8 @@ func (s *state) epochAhead() bool {
 	if s.a.GetRole() == tarnv1.Role_ROLE_FENCED && m.Role == inventory.RoleFenced && m.Op == s.a.GetOpId() {
 		return m.Epoch > epoch+1
 	}
-	return m.Epoch > epoch
+	// An off-site copy is never sealed. Its later epoch is that of a takeover which the other server has overruled.
+	return m.Epoch > epoch && (s.a.GetOffsite() == nil || s.a.GetOffsite().GetLocal() || !s.following())
 }
 
 // following reports whether the replica is assigned as a secondary.
