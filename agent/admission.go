@@ -91,14 +91,14 @@ func (l *hostLease) noteEndedRenewal(ctx context.Context, answers []error) {
 }
 
 // isAlone reports whether the rights of an earlier boot may be used: no leader has refused this agent, and no node that could
-// refuse it is answering the renewal of its certificate.
-func (l *hostLease) isAlone(certificateEnds time.Time) bool {
+// refuse it is answering the renewal of its certificate. No silence counts that is from before notBefore.
+func (l *hostLease) isAlone(notBefore, certificateEnds time.Time) bool {
 	last := l.endedRenewal.Load()
 	switch {
-	case l.pledger.rejected.Load():
+	case l.pledger.rejected.Load() || time.Now().Before(notBefore):
 		return false
 	case time.Now().After(certificateEnds):
-		return last != nil && !last.answered
+		return last != nil && !last.answered && last.at.After(notBefore)
 	}
 	return last == nil || time.Since(last.at) > l.cfg.Lease.Duration+loop.LongestBackoff // the time to register with the new one
 }

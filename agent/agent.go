@@ -138,8 +138,8 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	a.trees, a.pools.orphans.Places = &trees{cfg: cfg, storage: a.storage.Storage, workers: a.workers, places: places, pools: a.pools.inventories}, places
 	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers, places, a.trees}).answer, news)
 	a.lease.saved.confirmed, a.lease.poolLost = reports.resend, a.pools.lost
-	saved := &savedAssignments{workers: a.workers, changed: make(signal, 1)}
-	a.lease.pledger.loadPledged(filepath.Join(cfg.DataDir, pledgedFile), saved.load)
+	saved, former := openSavedAssignments(a.workers)
+	a.lease.pledger.loadPledged(cfg.DataDir, former)
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
 		clients: &a.nfs.clients, offsite: a.offsite, saved: saved,

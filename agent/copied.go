@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/lease"
 	"tarn/agent/stream"
+	"tarn/internal/durable"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -88,6 +89,7 @@ func (s *savedRights) beforeStream(as *tarnv1.Assignment) error {
 		}
 		s.changed.send()
 	}
+	_ = errors.Join(durable.SyncDir(s.copied.dir), durable.SyncDir(filepath.Dir(s.copied.dir))) // a full disk must not stop the copies
 	s.copied.safe.Store(id, true)
 	return nil
 }

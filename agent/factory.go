@@ -141,7 +141,6 @@ func (f *workerFactory) failed() { f.counters.WorkerRestarts.WithLabelValues("er
 // left implements factory. It drops the replica's lease state, reports and metrics.
 func (f *workerFactory) left(as *tarnv1.Assignment) {
 	f.lease.Forget(as.GetReplicaId())
-	f.lease.pledger.forget(as.GetReplicaId())
 	f.lease.saved.forget(as.GetReplicaId())
 	f.order.forget(as.GetReplicaId())
 	f.reports.forget(as.GetReplicaId())

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/assigned"
@@ -69,6 +70,8 @@ func (f *follower) Run(ctx context.Context) error {
 			if err := f.register(ctx); err != nil && ctx.Err() == nil {
 				return err
 			}
+		case f.lease.turnedAway.Load() && f.offsite == nil && f.assigned.Len() > 0:
+			f.standDown(ctx)
 		default:
 			f.log.Warn("assignments could not be read", "err", err)
 			if loop.Backoff(ctx, failures) != nil {
@@ -103,17 +106,32 @@ func (f *follower) workAlone(ctx context.Context) {
 		f.resume(rights)
 	}
 	for range loop.Ticks(ctx, leases.Renew/2) {
-		if time.Since(begun) > leases.Duration && f.lease.isAlone(f.host.peers.material.NotAfter()) {
+		if f.lease.isAlone(begun.Add(leases.Duration), f.host.peers.material.NotAfter()) {
 			if woken := f.lease.saved.wake(true); len(woken) > 0 {
 				f.resume(append(woken, rights...))
 			}
 		}
-		// A clone must not go on pulling in the original's name. Its workers first get the time to unmount.
-		if f.lease.refusedForGood() && f.lease.Count() == 0 && loop.Sleep(ctx, leases.Duration) == nil {
-			f.workers.apply(assigned.Change{Whole: true})
-			f.saved.changed.send()
+		if f.lease.refusedForGood() && f.lease.Count() == 0 {
+			f.standDown(ctx)
 			return
 		}
+	}
+}
+
+// standDown ends all work of a host that is refused for good, and deletes its saved assignments. It exports no copy, and a clone
+// does not go on pulling in the original's name. The workers first get the time to unexport and unmount.
+func (f *follower) standDown(ctx context.Context) {
+	all := f.workers.assignments()
+	for i, as := range all {
+		all[i] = proto.CloneOf(as)
+		all[i].Suspended = true
+	}
+	f.assigned = assigned.Set{}
+	f.workers.apply(assigned.Change{After: all, Whole: true})
+	f.live.rest(loopFollow)
+	if loop.Sleep(ctx, f.lease.cfg.Lease.Duration) == nil {
+		f.workers.apply(assigned.Change{Whole: true})
+		f.saved.changed.send()
 	}
 }
 

@@ -3,11 +3,14 @@ package agent
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
+	"errors"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
+
+	sys "golang.org/x/sys/unix"
 
 	"tarn/internal/durable"
 	"tarn/internal/loop"
@@ -18,11 +21,12 @@ import (
 // it that their owners may have taken writes which the leader has not heard of.
 const pledgedFile = "pledged"
 
-// loadPledged reads pledgedFile. Without one, any of the saved copies may have pledged.
-func (p *pledger) loadPledged(file string, saved func() []*tarnv1.Assignment) {
+// loadPledged reads pledgedFile. If that is missing or cannot be replaced, any of the saved copies may have pledged.
+func (p *pledger) loadPledged(dataDir string, saved []*tarnv1.Assignment) {
 	var ids []string
-	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &ids) != nil {
-		for _, as := range saved() {
+	text, err := os.ReadFile(filepath.Join(dataDir, pledgedFile))
+	if errors.Join(err, json.Unmarshal(text, &ids), sys.Faccessat(sys.AT_FDCWD, dataDir, sys.W_OK, sys.AT_EACCESS)) != nil {
+		for _, as := range saved {
 			if as.GetPledge() != nil && as.GetRole() == tarnv1.Role_ROLE_SECONDARY {
 				ids = append(ids, as.GetReplicaId())
 			}
@@ -34,43 +38,60 @@ func (p *pledger) loadPledged(file string, saved func() []*tarnv1.Assignment) {
 }
 
 // keepPledged keeps pledgedFile up to date until ctx ends. It writes when an outage of the leader begins, and after it.
-func (p *pledger) keepPledged(ctx context.Context, file string, assignments func() []*tarnv1.Assignment, log *slog.Logger) error {
-	written, failing := []byte(nil), false
-	for range loop.Ticks(ctx, time.Second) {
-		text, _ := json.Marshal(p.dropOvertaken(assignments)) // strings always encode
-		if slices.Equal(text, written) {
-			continue
+func (p *pledger) keepPledged(ctx context.Context, w *workers) error {
+	file := filepath.Join(w.cfg.DataDir, pledgedFile)
+	for written, failing := []byte(nil), false; ctx.Err() == nil; {
+		ids := p.dropOvertaken(w)
+		if text, _ := json.Marshal(ids); !slices.Equal(text, written) { // strings always encode
+			err := durable.Replace(file, text)
+			if written = text; err != nil {
+				written, err = nil, errors.Join(err, os.RemoveAll(file))
+			}
+			if err != nil && !failing {
+				w.log.Warn("the pledges are not noted for the next agent", "err", err)
+			}
+			failing = err != nil
 		}
-		err := durable.Replace(file, text)
-		if err == nil {
-			written = text
-		} else if !failing {
-			log.Warn("after a restart of the agent, a failover could state too short a loss", "err", err)
-		}
-		failing = err != nil
+		p.awaitChange(ctx, len(ids) > 0 || failing)
 	}
 	return nil
 }
 
-// dropOvertaken forgets the pledges that have ended, and are older than the data of their copy and of its members. It returns
-// the copies of the others.
-func (p *pledger) dropOvertaken(assignments func() []*tarnv1.Assignment) []string {
+// awaitChange waits for the first pledge of a copy, but only for a while if soon is set.
+func (p *pledger) awaitChange(ctx context.Context, soon bool) {
+	var again <-chan time.Time
+	if soon {
+		again = time.After(loop.LongestBackoff)
+	}
+	select {
+	case <-ctx.Done():
+	case <-p.first:
+	case <-again:
+	}
+}
+
+// dropOvertaken forgets the pledges that have ended, if their copy has left, or it and its members have newer data. It returns
+// the copies of the other pledges.
+func (p *pledger) dropOvertaken(w *workers) []string {
+	p.mu.Lock()
+	ended := maps.Clone(p.last)
+	p.mu.Unlock()
+	maps.DeleteFunc(ended, func(id string, last pledge) bool {
+		return time.Now().Before(last.until) || w.Revision() == 0 && w.assignment(id) == nil
+	})
+	for _, as := range w.assignments() {
+		for _, id := range []string{as.GetReplicaId(), as.GetGroupReplicaId()} {
+			if last, ok := ended[id]; ok && !hasDataAfter(w.report(as.GetReplicaId()), last.at) {
+				delete(ended, id)
+			}
+		}
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.last) == 0 {
-		return []string{}
-	}
-	overtaken := map[string]bool{}
-	for _, as := range assignments() {
-		id := as.GetReplicaId()
-		if as.GetGroupReplicaId() != "" {
-			id = as.GetGroupReplicaId()
-		}
-		last, r := p.last[id], p.replicas.report(as.GetReplicaId())
-		newer := r.GetWritable() || r.GetLag() != nil && r.GetLag().AsDuration() < time.Since(last.at)
-		others, seen := overtaken[id]
-		overtaken[id] = (others || !seen) && newer && time.Now().After(last.until)
-	}
-	maps.DeleteFunc(p.last, func(id string, _ pledge) bool { return overtaken[id] })
+	maps.DeleteFunc(p.last, func(id string, last pledge) bool { return ended[id] == last })
 	return slices.Sorted(maps.Keys(p.last))
+}
+
+func hasDataAfter(r *tarnv1.ReplicaReport, t time.Time) bool {
+	return r.GetWritable() || r.GetLag() != nil && r.GetLag().AsDuration() < time.Since(t)
 }

@@ -95,8 +95,8 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.FenceFailure, req.SystemDisk = r.lease.fenceFailure(), sysdisk.Look(r.cfg.DataDir)
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
-	r.lease.saved.rules.holdBack(req.GetReplicas())
-	r.saved.rules.holdBack(req.GetReplicas())
+	r.lease.saved.rules.holdBack(req.GetReplicas(), r.lease.workers.assignment)
+	r.saved.rules.holdBack(req.GetReplicas(), r.lease.workers.assignment)
 	r.lease.addPledges(req.GetReplicas())
 	r.leader.abridge(req, time.Now(), r.lease.workers.assignment)
 	if full {

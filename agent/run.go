@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -147,7 +146,7 @@ func (a *Agent) saveAssignments(ctx context.Context) error {
 }
 
 func (a *Agent) savePledged(ctx context.Context) error {
-	return a.lease.pledger.keepPledged(ctx, filepath.Join(a.cfg.DataDir, pledgedFile), a.workers.assignments, a.cfg.Logger)
+	return a.lease.pledger.keepPledged(ctx, a.workers)
 }
 
 // end saves the rights to write for the next agent process at a restart, and otherwise unexports and

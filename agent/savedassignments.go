@@ -16,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/internal/durable"
-	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -33,6 +32,16 @@ type savedAssignments struct {
 	changed signal
 	sum     [sha256.Size]byte // of the file
 	rules   savedRules
+}
+
+// openSavedAssignments also returns the assignments that the previous agent has saved.
+func openSavedAssignments(w *workers) (*savedAssignments, []*tarnv1.Assignment) {
+	s := &savedAssignments{workers: w, changed: make(signal, 1), rules: savedRules{awaited: make(signal, 1)}}
+	former := s.load()
+	s.rules.add(func() []*tarnv1.Assignment {
+		return slices.DeleteFunc(slices.Clone(former), (*tarnv1.Assignment).GetSuspended)
+	})
+	return s, former
 }
 
 func (s *savedAssignments) file() string {
@@ -59,8 +68,8 @@ func withoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
 	return as
 }
 
-// run saves the assignments after each change until ctx ends, and spends at most a twentieth of the time on it. It calls
-// confirmed with each replica whose new access rules are saved.
+// run saves the assignments after each change until ctx ends. It spends at most a twentieth of the time on that, unless a
+// report waits for it. It calls confirmed with the replica of each such report.
 func (s *savedAssignments) run(ctx context.Context, confirmed func(replicaID string)) error {
 	for {
 		select {
@@ -70,22 +79,25 @@ func (s *savedAssignments) run(ctx context.Context, confirmed func(replicaID str
 			}
 			return nil
 		case <-s.changed:
+		case <-s.rules.awaited:
 		}
-		begun, all := time.Now(), s.workers.assignments()
-		if s.save() {
-			s.rules.note(all, confirmed)
-		} else {
-			_ = loop.Sleep(ctx, loop.LongestBackoff)
+		begun := time.Now()
+		for _, id := range s.save() {
+			confirmed(id)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(max(gatherFactor*time.Since(begun), 5*coalesce)):
+		case <-s.rules.awaited:
 			s.changed.send()
 		}
-		_ = loop.Sleep(ctx, max(gatherFactor*time.Since(begun), 5*coalesce))
 	}
 }
 
-// save removes the file if it cannot replace it: its retention policies and access rules may be outdated. It
-// reports whether the old file is gone.
-func (s *savedAssignments) save() (replaced bool) {
-	all := resumable(s.workers.assignments())
+// save removes the file if it cannot replace it: its retention policies and access rules may be outdated. It returns the
+// replicas whose reports no longer wait.
+func (s *savedAssignments) save() (released []string) {
+	all := s.rules.add(func() []*tarnv1.Assignment { return resumable(s.workers.assignments()) })
 	slices.SortFunc(all, func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(&tarnv1.AssignmentsResponse{Assignments: all})
 	wire = append(wire, s.boot()...)
@@ -93,13 +105,24 @@ func (s *savedAssignments) save() (replaced bool) {
 	if err == nil && sum != s.sum {
 		err = durable.Replace(s.file(), append(sum[:], wire...))
 	}
-	if s.sum = sum; err == nil {
-		return true
+	if s.sum = sum; err != nil {
+		clear(s.sum[:])
+		stays := os.RemoveAll(s.file())
+		s.workers.log.Warn("the assignments are not saved for the next agent", "err", errors.Join(err, stays))
+		if all = nil; stays != nil {
+			return nil
+		}
 	}
-	clear(s.sum[:])
-	stays := os.RemoveAll(s.file())
-	s.workers.log.Warn("the assignments are not saved for the next agent", "err", errors.Join(err, stays))
-	return stays == nil
+	saved := byReplica(all)
+	return s.rules.settle(func(id string) (*tarnv1.Assignment, bool) { return saved[id], true })
+}
+
+func byReplica(all []*tarnv1.Assignment) map[string]*tarnv1.Assignment {
+	byID := make(map[string]*tarnv1.Assignment, len(all))
+	for _, as := range all {
+		byID[as.GetReplicaId()] = as
+	}
+	return byID
 }
 
 // boot returns the encoded bootField of this boot.

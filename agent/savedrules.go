@@ -1,44 +1,82 @@
 package agent
 
 import (
-	"sync/atomic"
+	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// savedRules has, by replica, a revision of the access rules such that no older rules can come back from a set of files. The
-// zero value has none. Safe for concurrent use.
+// savedRules knows which access rules a restart could bring back from a set of files. A denial is not reported as applied
+// while it could be undone in that way. The zero value has no rules. Safe for concurrent use.
 type savedRules struct {
-	revisions atomic.Pointer[map[string]uint64]
+	// awaited, if set, is sent when a report waits for the files.
+	awaited signal
+
+	mu       sync.Mutex
+	possible map[string][]*tarnv1.Exports // by replica
+	held     map[string]bool              // the replicas whose reports wait
 }
 
-// note records that the files have no older rules than those of all, and calls changed for each replica for which that is new.
-func (s *savedRules) note(all []*tarnv1.Assignment, changed func(replicaID string)) {
-	now := make(map[string]uint64, len(all))
+// add returns the result of current, after noting that its rules may get into the files.
+func (s *savedRules) add(current func() []*tarnv1.Assignment) []*tarnv1.Assignment {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.possible == nil {
+		s.possible, s.held = map[string][]*tarnv1.Exports{}, map[string]bool{}
+	}
+	all := current()
 	for _, as := range all {
-		now[as.GetReplicaId()] = as.GetExports().GetRevision()
+		if id, e := as.GetReplicaId(), as.GetExports(); len(e.GetRules()) > 0 && !slices.Contains(s.possible[id], e) {
+			s.possible[id] = append(s.possible[id], e)
+		}
 	}
-	before := s.revisions.Swap(&now)
-	for id, revision := range now {
-		if before == nil || (*before)[id] != revision {
-			changed(id)
+	return all
+}
+
+// settle notes what the files have after a write. saved returns nil for a replica without a file, and false if its file is
+// unknown. settle returns the replicas whose reports have waited.
+func (s *savedRules) settle(saved func(replicaID string) (*tarnv1.Assignment, bool)) (released []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, before := range s.possible {
+		as, known := saved(id)
+		if !known {
+			continue
+		}
+		if s.possible[id] = append(before[:0], as.GetExports()); as == nil {
+			delete(s.possible, id)
+		}
+		if s.held[id] {
+			delete(s.held, id)
+			released = append(released, id)
+		}
+	}
+	return released
+}
+
+// holdBack takes the applied access revision out of each report, in a copy, if the files admit more than its assignment.
+func (s *savedRules) holdBack(reports []*tarnv1.ReplicaReport, assignment func(replicaID string) *tarnv1.Assignment) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, r := range reports {
+		id := r.GetReplicaId()
+		wider := func(saved *tarnv1.Exports) bool { return admitsMore(saved, assignment(id).GetExports()) }
+		if slices.ContainsFunc(s.possible[id], wider) {
+			reports[i], s.held[id] = proto.CloneOf(r), true
+			reports[i].AppliedAccessRevision = 0
+			s.awaited.send()
 		}
 	}
 }
 
-// holdBack lowers the applied access revision, in copies of the reports, to the one that is saved. Otherwise a denial could be
-// called done, and be undone by a restart.
-func (s *savedRules) holdBack(reports []*tarnv1.ReplicaReport) {
-	var saved map[string]uint64
-	if revisions := s.revisions.Load(); revisions != nil {
-		saved = *revisions
+func admitsMore(saved, now *tarnv1.Exports) bool {
+	if saved.GetRevision() >= now.GetRevision() {
+		return false
 	}
-	for i, r := range reports {
-		if revision := saved[r.GetReplicaId()]; revision < r.GetAppliedAccessRevision() {
-			reports[i] = proto.CloneOf(r)
-			reports[i].AppliedAccessRevision = revision
-		}
-	}
+	return saved.GetSquash() != now.GetSquash() || slices.ContainsFunc(saved.GetRules(), func(rule *tarnv1.ExportRule) bool {
+		return !slices.ContainsFunc(now.GetRules(), func(r *tarnv1.ExportRule) bool { return proto.Equal(r, rule) })
+	})
 }

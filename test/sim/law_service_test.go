@@ -18,7 +18,7 @@ type promise struct {
 var promises = []promise{
 	{"its owner reaches the leader", 90 * time.Second, (*service).ownerIsLed},
 	{"its owner reaches all copies, or needs none", 30 * time.Second, (*service).goesOnWithoutLeader},
-	{"it has never had a copy, and its owner has booted alone", 30 * time.Second, (*service).bootsAlone},
+	{"it has never had a copy, and its owner has booted alone", 45 * time.Second, (*service).bootsAlone},
 	{"its owner is gone, and a copy was in sync", 90 * time.Second, (*service).failsOver},
 }
 

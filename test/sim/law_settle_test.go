@@ -35,6 +35,9 @@ func (w *world) settle() {
 	if old := w.cluster.OldNode; old != "" && w.machine(old).node.old {
 		w.take(step{pause: 10 * time.Second, event: "upgrade", args: []string{old}})
 	}
+	if w.oracle.forked && w.cluster.Offsite { // design/0008-two-servers.md asks for that
+		w.take(step{pause: time.Minute, event: "restart", args: []string{"box"}})
+	}
 	var problems []*tarnv1.Problem
 	for begun := time.Now(); w.verdict == nil; w.wait(2 * time.Second) {
 		w.must(w.boot(nil)) // an agent may still have been stopping
@@ -49,8 +52,12 @@ func (w *world) settle() {
 		}
 	}
 	w.oracle.checkAllKept()
+	done := map[string]bool{}
 	for _, p := range problems {
-		w.checkCommand(p)
+		if !done[p.GetCommand()] {
+			done[p.GetCommand()] = true
+			w.checkCommand(p)
+		}
 	}
 }
 

@@ -1,0 +1,114 @@
+package sim
+
+import (
+	"testing"
+	"time"
+)
+
+// These schedules have shown faults. Each is the shortest that showed its fault.
+
+func TestRemovedHostBootsWithAnEndedCertificate(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true}, `
+		0s share a s1 readable manual
+		0s copy a box
+		0s calm
+		5s off s1
+		15s recover a s2
+		20s remove s1
+		0s holidays
+		70s boot s1
+		50s off s1
+		0s cut s1 n1 n2 n3
+		0s boot s1
+		30s await
+	`)
+}
+
+func TestAttestedOwnerBootsAlone(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, FirstCopy: 5 * time.Second}, `
+		0s share a s1 readable manual
+		2s copy a s2
+		1s cut s1 n1 n2 n3
+		15s off s1
+		5s fail-over s1
+		5s boot s1
+		20s await
+	`)
+}
+
+func TestDeniedClientDoesNotReadFromACopyThatBoots(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable manual
+		0s allow a 10.0.0.0/24
+		0s copy a s2
+		5s off s2
+		15s remove s2
+		0s deny 10.0.0.0/24
+		5s cut s2 n1 n2 n3
+		0s boot s2
+		5s await
+	`)
+}
+
+func TestDenialOutlastsAPowerCutAtOnce(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable manual
+		0s allow a 10.0.0.0/24
+		0s copy a s2
+		5s allow a 10.0.1.0/24
+		50ms deny 10.0.0.0/24
+		300ms cut s2 n1 n2 n3
+		0s crash s2
+		10s await
+	`)
+}
+
+func TestCopyThatRestartsStillTakesOver(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable auto
+		0s copy a s2
+		0s calm
+		5s off s1 s2
+		60s boot s2
+	`)
+}
+
+func TestFormerOwnerTakesOverBeforeItHasFollowed(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable manual
+		0s copy a s2
+		0s calm
+		1s off s1
+		0s fail-over s1
+		20s off s2
+		0s boot s1
+		20s fail-over s2
+		10s await
+	`)
+}
+
+func TestOffsiteCopyFollowsAfterOppositeTakeovers(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2, Offsite: true}, `
+		0s share a s2 dr manual
+		0s copy a box
+		0s copy a s1
+		0s calm
+		15s off s2
+		0s take-over s1
+		70s off s1
+		0s boot s2
+		5s take-over s2
+		0s remove s1
+	`)
+}
+
+func TestServerReturnsTooOldAfterATakeover(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2, OldNode: "s1"}, `
+		0s share a s1 readable manual
+		0s copy a s2
+		5s off s1
+		0s take-over s2
+		10s boot s1
+		30s await
+	`)
+}
