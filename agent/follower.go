@@ -58,6 +58,9 @@ func (f *follower) Run(ctx context.Context) error {
 	for failures := 0; ; {
 		f.live.beat(loopFollow)
 		err := f.poll(ctx, failures == 0)
+		if isRevoked(err) {
+			f.lease.turnAway(ctx)
+		}
 		switch {
 		case ctx.Err() != nil:
 			return nil
