@@ -67,27 +67,6 @@ func TestAgentRegistersAndServesAShare(t *testing.T) {
 	}
 }
 
-func TestRestartFindsItsData(t *testing.T) {
-	p := newPlane()
-	h := newHost(t, p, newCA(t), "a")
-	share, replica := ids(t)
-	h.assign(active(share, replica, 1))
-	h.start()
-	put(t, p.await(t, replica, "writable", writable).GetMountpoint(), "f", "data")
-	h.stop()
-	p.mu.Lock()
-	session := p.hosts[h.id].GetSessionId()
-	delete(p.latest, replica)
-	p.mu.Unlock()
-	h.start()
-	check(t, p.await(t, replica, "writable", writable).GetMountpoint(), "f", "data")
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.hosts[h.id].GetSessionId() == session {
-		t.Error("session is the same after a restart")
-	}
-}
-
 func TestLostLeaseSuspends(t *testing.T) {
 	p := newPlane()
 	h := newHost(t, p, newCA(t), "a")

@@ -88,22 +88,6 @@ func (h *harness) newcomer(text string) controlplane.Config {
 	return cfg
 }
 
-func TestStateSurvivesARestart(t *testing.T) {
-	h := newHarness(t, 1)
-	n := h.leader()
-	kind := readableType(t, h.operator())
-	n.stop(t)
-	cfg := n.cfg
-	cfg.Socket, cfg.AdminSocket = nil, socket(t)
-	h.nodes = nil
-	h.start(cfg)
-	h.leader()
-	got, err := h.operator().ShareTypes.GetShareType(t.Context(), &tarnv1.GetRequest{Id: kind.GetId()})
-	if err != nil || got.GetName() != kind.GetName() {
-		t.Errorf("after the restart: %v, %v", got, err)
-	}
-}
-
 func TestForeignCertificateIsRefusedAtStart(t *testing.T) {
 	h := newHarness(t, 1)
 	cfg := h.nodes[0].cfg

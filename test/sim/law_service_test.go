@@ -194,8 +194,9 @@ func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool)
 }
 
 // heirsOf returns the copies that were in sync when the owner of a share left, as far as the present leader can know that.
+// Without a third vote it cannot: the owner may have served on alone.
 func (s *service) heirsOf(shareID string) []*machine {
-	if f := s.shares[shareID]; f != nil && s.nodesChanged.Before(f.goneAt.Add(tick)) {
+	if f := s.shares[shareID]; f != nil && s.w.cluster.hasThirdVote() && s.nodesChanged.Before(f.goneAt.Add(tick)) {
 		return f.heirs
 	}
 	return nil

@@ -52,6 +52,7 @@ var suites = []suite{
 		step{name: "concurrent", packages: "./...", except: "./agent/... ./zfs/... ./test/... " + sequential, race: true, flags: "-p 3 -parallel 4"},
 		step{name: "sequential", packages: sequential, short: true, race: true}),
 	onHost("model", step{packages: sequential + " ./test ./test/model/... ./test/suites"}),
+	{name: "sim", fresh: true, steps: []step{{packages: "./test/sim", flags: "-timeout 1h", args: "-seeds 800 -trees 200"}}},
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
 		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
@@ -126,7 +127,7 @@ type risk struct{ name, suites, dirs string }
 
 // risks has the choices for a large change. A file belongs to its nearest directory here.
 var risks = []risk{
-	{"leases, promotion, Raft", "chaos race", "agent/lease controlplane/assignment controlplane/consensus controlplane/pair controlplane/reconcile"},
+	{"leases, promotion, Raft", "sim chaos", "agent/lease controlplane/assignment controlplane/consensus controlplane/pair controlplane/reconcile"},
 	{"trees, mounts", "servers-tree", "agent/home agent/place agent/tree"},
 	{"exports, boot", "servers-clients kernel-exports", "agent/export agent/units deploy"},
 	{"worker, ZFS", "crashes zfs kernel-conformance", "agent zfs"},

@@ -1,4 +1,4 @@
-// Package memzfs is an in-memory storage engine for tests of the agent. It is fast, rejects the
+// Package memzfs is an in-memory storage engine for tests of the agent and for test/sim. It is fast, rejects the
 // operations that ZFS rejects, and can inject a failure before or after any operation.
 //
 // The content of a dataset is a single byte slice. The methods that it has follow the semantics of
