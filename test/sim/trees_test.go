@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
@@ -38,6 +40,12 @@ func (w *world) createTree(args []string) error {
 			break
 		}
 		w.wait(time.Second)
+	}
+	if w.machine(args[2]).host.offsite { // with the default RPO it would rest for hours
+		req := &tarnv1.SetReplicaOffsiteRequest{Id: res.GetReplica().GetId(), Offsite: &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}}
+		if _, err := ask(w, w.api.Replicas.SetReplicaOffsite, req); err != nil {
+			return err
+		}
 	}
 	_, err := ask(w, w.api.Shares.SetShareSpecs, &tarnv1.SetShareSpecsRequest{Id: res.GetShare().GetId(), ExtraSpecs: replicationSpecs(args[3])})
 	return err
