@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -28,19 +29,10 @@ func (w *world) createTree(args []string) error {
 	for _, dataset := range []string{name, name + "/m", name + "/m/n"} {
 		w.must(createDataset(pool, dataset))
 	}
-	res := &tarnv1.ReplicateDatasetResponse{Request: &tarnv1.ReplicateDatasetRequest{
+	res := w.replicate(&tarnv1.ReplicateDatasetRequest{
 		Dataset: poolName + "/" + name, FromHost: args[1], ToHost: args[2], Recursive: true, Keep: "1m:all",
-	}}
-	for range 20 {
-		next, err := ask(w, w.api.Shares.ReplicateDataset, res.GetRequest())
-		if res = next; err != nil {
-			return err
-		}
-		if res.GetReplica() != nil {
-			break
-		}
-		w.wait(time.Second)
-	}
+		MaxWait: durationpb.New(planningTime),
+	})
 	if w.machine(args[2]).host.offsite { // with the default RPO it would rest for hours
 		req := &tarnv1.SetReplicaOffsiteRequest{Id: res.GetReplica().GetId(), Offsite: &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}}
 		if _, err := ask(w, w.api.Replicas.SetReplicaOffsite, req); err != nil {
@@ -49,6 +41,23 @@ func (w *world) createTree(args []string) error {
 	}
 	_, err := ask(w, w.api.Shares.SetShareSpecs, &tarnv1.SetShareSpecsRequest{Id: res.GetShare().GetId(), ExtraSpecs: replicationSpecs(args[3])})
 	return err
+}
+
+// planningTime is enough for the questions of one call to the hosts. Each is answered with the next report.
+const planningTime = 30 * time.Second
+
+// replicate repeats the call until the copy exists.
+func (w *world) replicate(req *tarnv1.ReplicateDatasetRequest) *tarnv1.ReplicateDatasetResponse {
+	for begun := time.Now(); w.verdict == nil; w.wait(time.Second) {
+		res, err := askWithin(w, planningTime, w.api.Shares.ReplicateDataset, req)
+		if res.GetReplica() != nil {
+			return res
+		}
+		if req = cmp.Or(res.GetRequest(), req); time.Since(begun) > 2*time.Minute {
+			w.broken(settles, "a healthy cluster makes no copy of %s: %v", req.GetDataset(), err)
+		}
+	}
+	return nil
 }
 
 func createDataset(pool *memzfs.Host, name string) error {
