@@ -167,6 +167,9 @@ func (w *Worker) rebase(ctx context.Context) error {
 		// there is none, which leads to a full pull.
 		return w.cfg.Engine.Set(ctx, moved, map[string]string{naming.MarkOp: inventory.RebasePrefix + "0"})
 	}
+	if err := w.restoreParents(ctx); err != nil {
+		return err
+	}
 	w.seek = true // its parent may take the clone along
 	return w.withSuccessorProps(ctx, *w.s.f.moved, func(props map[string]string) error {
 		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)

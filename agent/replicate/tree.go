@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
 	"time"
 
 	"tarn/agent/home"
@@ -38,6 +39,19 @@ func (s *state) mustMove() bool {
 
 func (w *Worker) moveInTree(ctx context.Context) error {
 	return w.cfg.Places.Do(ctx, place.Move, place.Place{Replica: w.l.replica, Dataset: w.s.a.GetWantedDataset()})
+}
+
+// restoreParents prepares the name of a member that has no dataset. Its parent may have been renamed without it, and a
+// new claim creates the missing parents. They go when the member has repeated the rename.
+func (w *Worker) restoreParents(ctx context.Context) error {
+	if !w.s.isMember() {
+		return nil
+	}
+	parent, err := w.dataset(ctx, path.Dir(w.l.place))
+	if err != nil || parent != nil {
+		return err
+	}
+	return w.claim(ctx)
 }
 
 // checkNoMembersBelow keeps a former member from being put aside for good together with other replicas.
