@@ -100,10 +100,15 @@ func (r *round) forceInstead(s *shareFacts) (done bool) {
 		r.cancelStopped(s, "it "+o.text, " "+o.advice(r.view.Promotable(target), ""))
 		return true
 	}
-	r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
-		Id: target.GetId(), OpId: f.GetOpId(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_FORCED, ExpectedEpoch: f.GetEpoch(), LastResort: true,
-	}}})
+	r.proposeForce(f)
 	return true
+}
+
+// proposeForce switches a running promotion of one share to forced mode.
+func (r *round) proposeForce(f *tarnv1.Fencing) {
+	r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
+		Id: f.GetTargetReplicaId(), OpId: f.GetOpId(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_FORCED, ExpectedEpoch: f.GetEpoch(), LastResort: true,
+	}}})
 }
 
 // mustForce reports whether a planned promotion cannot complete but a forced one can: the owner is

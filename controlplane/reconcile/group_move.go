@@ -117,6 +117,18 @@ func (r *round) leftBehindHaveStopped(group *shareFacts) bool {
 		r.onlyLeaderRenews(group) && (r.obs.LeaseExpired(group.replica(group.owner()).GetHostId(), wait) || r.obs.ShareLeaseExpired(group.fencing, wait))
 }
 
+// memberNeedsSeal reports whether a forced member of a group has no proof that its owner has stopped. The end of its
+// lease is one only after the pledges have ended. They are the group's, and end when the copy of its share is sealed.
+func (r *round) memberNeedsSeal(group *shareFacts) bool {
+	if group.GetTree() == nil || group.fencing.GetConsent() == nil || group.fencing.GetPledging() == nil {
+		return false
+	}
+	return slices.ContainsFunc(r.view.MembersOf(group.Share), func(m *tarnv1.Share) bool {
+		f := m.GetFencing()
+		return f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED && f.GetOpId() == group.fencing.GetOpId() && f.GetProof() == unproved
+	})
+}
+
 // activateGroup returns the command that gives all members to the new owner. left names those that stay behind.
 func (r *round) activateGroup(group *tarnv1.Share, b *ballot, left []string) *raftv1.Command {
 	all := b.activations[group.GetId()]

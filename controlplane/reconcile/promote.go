@@ -50,6 +50,8 @@ func (r *round) stepPlanned(s *shareFacts) {
 		case r.arrived(s) && f.GetConsent() == nil && r.revocable(s) && len(differing) > 0:
 			r.cancelStopped(s, "its target cannot be given the share's "+strings.Join(differing, ", "), adviceOnStill)
 		case r.arrived(s) && r.awaitSurvey(s):
+		case r.arrived(s) && r.memberNeedsSeal(s):
+			r.proposeForce(f)
 		case r.arrived(s):
 			r.activate(s, f.GetFinalGuid())
 		case r.ownerGone(s):
