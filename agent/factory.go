@@ -83,6 +83,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
 	}
 	c.AwaitParents, c.AwaitGroup, c.Lent = f.lease.workers.awaitParents, f.lease.workers.awaitGroup, f.lent.all
+	c.MembersMounted = f.lease.workers.membersMounted
 	c.Place, c.Lacks.MountProperties = f.lease.cfg.place(as), f.lease.cfg.Storage == StorageDir
 	switch {
 	case inventory.AssignedKind(as) != "":

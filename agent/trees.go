@@ -320,6 +320,14 @@ func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, err
 	return "", err
 }
 
+// membersMounted implements replicate.Config.MembersMounted. The replica that asks is mounted, and has yet to report that.
+func (w *workers) membersMounted(as *tarnv1.Assignment) bool {
+	return !slices.ContainsFunc(w.assignments(), func(m *tarnv1.Assignment) bool {
+		fellow := m.GetGroupId() == as.GetGroupId() && m.GetPool() == as.GetPool() && m.GetReplicaId() != as.GetReplicaId()
+		return fellow && m.GetContainer() == "" && w.report(m.GetReplicaId()).GetMountpoint() == ""
+	})
+}
+
 // awaitGroup implements replicate.Config.AwaitGroup. The programs that are bound to a group stop first. A container
 // has no mount that its members would keep busy, so it waits for them here.
 func (w *workers) awaitGroup(as *tarnv1.Assignment) error {

@@ -53,7 +53,7 @@ func (s *state) targetMustStop() bool {
 func (w *Worker) startTarget(ctx context.Context) error {
 	name := w.s.wantedTarget()
 	if w.s.a.GetTree() != nil {
-		if err := w.home().AwaitMounts(ctx); err != nil {
+		if err := w.awaitMounts(ctx); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package replicate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"time"
@@ -28,7 +29,17 @@ func (w *Worker) awaitTreeForExport(ctx context.Context) error {
 	if len(w.s.a.GetExports().GetRules()) == 0 || w.s.exposed() && !w.s.export.readOnly && !w.s.export.lapsed || min(time.Since(w.s.mountedAt), w.cfg.Team.sinceMount()) > exportPatience {
 		return nil
 	}
-	return w.home().AwaitMounts(ctx)
+	return w.awaitMounts(ctx)
+}
+
+// awaitMounts returns home.ErrWaits while members of the tree are not mounted. Root's record also has the orphans in the
+// tree, which nobody will mount.
+func (w *Worker) awaitMounts(ctx context.Context) error {
+	err := w.home().AwaitMounts(ctx)
+	if errors.Is(err, home.ErrWaits) && w.cfg.MembersMounted != nil && w.cfg.MembersMounted(w.s.a) {
+		return nil
+	}
+	return err
 }
 
 // mustMove reports whether the copy of a member has yet to repeat a rename.

@@ -90,6 +90,8 @@ type Config struct {
 	AwaitParents func(*tarnv1.Assignment) time.Duration
 	// AwaitGroup returns home.ErrWaits while a revert may not unmount a replica of a group yet. It may be nil.
 	AwaitGroup func(*tarnv1.Assignment) error
+	// MembersMounted reports whether all assigned members of a replica's group are mounted. It may be nil.
+	MembersMounted func(*tarnv1.Assignment) bool
 	// Pace delays pulls, and Hold limits retention; both optional.
 	Pace Pace
 	Hold func() retention.Hold
