@@ -46,6 +46,7 @@ func (w *world) settle() {
 		if problems, unsettled = w.checkSettled(); unsettled == nil {
 			break
 		}
+		w.excludeOrphan(unsettled.Error())
 		if time.Since(begun) > settlingTime {
 			w.describe()
 			w.broken(settles, "%v", unsettled)

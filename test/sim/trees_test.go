@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -106,6 +107,22 @@ func (w *world) zfsDestroy(args []string) error {
 		}
 		return nil
 	})
+}
+
+var orphanInTree = regexp.MustCompile("belongs to the replica (\\S+) of another share.*`zfs set tarn:exclude=on " + poolName + "/(\\S+)`")
+
+// excludeOrphan follows the advice about the copy of a member that a forced promotion has left behind. By datasets.md that
+// is a problem until a person decides.
+func (w *world) excludeOrphan(problem string) {
+	found := orphanInTree.FindStringSubmatch(problem)
+	if found == nil {
+		return
+	}
+	if _, known := w.oracle.log.Replica(found[1]); !known {
+		_ = w.changeTree(found[2], func(ctx context.Context, pool *memzfs.Host) error { // the problem stays if it fails
+			return pool.Set(ctx, poolName+"/"+found[2], map[string]string{"tarn:exclude": "on"})
+		})
+	}
 }
 
 // datasets returns the names of the datasets in the trees that are served, each root first.

@@ -1,0 +1,31 @@
+package sim
+
+import (
+	"testing"
+	"time"
+)
+
+func TestParentIsRenamedDuringAFirstCopy(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2, FirstCopy: 20 * time.Second}, `
+		0s tree a s1 s2 manual
+		47s zfs-rename a/m a/o
+	`)
+}
+
+func TestTreeIsForcedJustAfterAMemberWasDestroyed(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s zfs-destroy a/m/n
+		5s force a s2
+	`)
+}
+
+func TestTreeIsForcedDuringTheFirstCopyOfAMember(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2, FirstCopy: 5 * time.Second}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s zfs-create a/p
+		14s force a s2
+	`)
+}
