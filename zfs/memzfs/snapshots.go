@@ -32,7 +32,7 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) error {
 		for _, full := range names {
 			ds, name, _ := strings.Cut(full, "@")
 			h.guid++
-			h.all[ds].add(&snapshot{name: name, guid: zfs.GUID(h.guid), txg: h.txg, creation: time.Now()})
+			h.all[ds].add(&snapshot{name: name, guid: zfs.GUID(h.guid), txg: h.txg, creation: time.Now().Truncate(time.Second)})
 		}
 		return nil
 	})
