@@ -42,6 +42,7 @@ func (w *world) settle() {
 	for begun := time.Now(); w.verdict == nil; w.wait(2 * time.Second) {
 		w.must(w.boot(nil)) // an agent may still have been stopping
 		w.inviteRefusedHosts()
+		w.renameOrphans()
 		var unsettled error
 		if problems, unsettled = w.checkSettled(); unsettled == nil {
 			break
@@ -53,12 +54,12 @@ func (w *world) settle() {
 		}
 	}
 	w.oracle.checkAllKept()
-	done := map[string]bool{}
+	ran := map[string]bool{} // two problems may have the same remedy
 	for _, p := range problems {
-		if !done[p.GetCommand()] {
-			done[p.GetCommand()] = true
+		if !ran[p.GetCommand()] {
 			w.checkCommand(p)
 		}
+		ran[p.GetCommand()] = true
 	}
 }
 

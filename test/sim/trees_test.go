@@ -125,6 +125,21 @@ func (w *world) excludeOrphan(problem string) {
 	}
 }
 
+// renameOrphans frees the name of a tree on the hosts whose replicas were deleted by force. Until a person has done that,
+// tarn makes no new copy there.
+func (w *world) renameOrphans() {
+	for _, m := range w.hosts {
+		for _, s := range w.oracle.shares() {
+			pool, name := m.host.pool.Load(), poolName+"/"+s.GetName()
+			d, _, exists := pool.Peek(name)
+			id := d.Local("tarn:replica")
+			if _, known := w.oracle.log.Replica(id); exists && id != "" && !known && !slices.Contains(pool.Mounted(), name) {
+				_ = pool.Rename(context.Background(), name, name+"-"+id) // the next look tries again
+			}
+		}
+	}
+}
+
 // datasets returns the names of the datasets in the trees that are served, each root first.
 func (c chooser) datasets() (names []string) {
 	for _, s := range c.oracle.shares() {
