@@ -200,7 +200,7 @@ func (s schedule) shorten(t *testing.T, broken law) schedule {
 	for i := len(s.steps) - 1; i >= 0; i-- {
 		shorter := s
 		shorter.steps = slices.Delete(slices.Clone(s.steps), i, i+1)
-		if breaks(shorter) || breaks(shorter) {
+		if slices.ContainsFunc([]schedule{shorter, shorter}, breaks) {
 			s = shorter
 		}
 	}
