@@ -319,9 +319,3 @@ func deleteRules(s *state) []rule {
 		must(true, do(doGone)),
 	}
 }
-
-// unsent reports whether a replica that was deleted by force may have data that no other replica has,
-// because it was active in an earlier epoch and was never demoted.
-func (s *state) unsent() bool {
-	return s.a.GetKeepUnsent() && s.f.marks.Role == inventory.RolePrimary && s.f.marks.Epoch < s.a.GetEpoch()
-}

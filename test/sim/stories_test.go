@@ -112,3 +112,17 @@ func TestServerReturnsTooOldAfterATakeover(t *testing.T) {
 		30s await
 	`)
 }
+
+func TestDeletedFormerOwnerKeepsWritesThatItCouldNotCompare(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s2 dr manual
+		0s copy a s1
+		0s calm
+		7s off s2
+		0s cut s2 s1
+		40s fail-over s2
+		6s boot
+		30s delete-copy a s2
+		10s await
+	`)
+}
