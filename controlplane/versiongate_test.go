@@ -75,7 +75,7 @@ func (g *gated) propose(_ context.Context, cmd *raftv1.Command) error {
 
 // newest needs the newest version.
 func newest() *raftv1.Command {
-	return &raftv1.Command{Verb: &raftv1.Command_CheckRemoval{CheckRemoval: &raftv1.CheckRemoval{}}}
+	return &raftv1.Command{Verb: &raftv1.Command_RemoveHost{RemoveHost: &raftv1.RemoveHost{Attested: true}}}
 }
 
 // TestNewCommandsWaitForTheLastMember plays an upgrade by one version, node by node.

@@ -53,6 +53,7 @@ func TestCommandsOfProblemsHaveNoNames(t *testing.T) {
 	s := newServer(t)
 	op := s.Operator()
 	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
 	share := s.AddShare(op, s.AddShareType(op, "gold"), "w $(touch x) `y`")
 	all := s.problems()
 	if !slices.ContainsFunc(all, func(p *tarnv1.Problem) bool {

@@ -109,10 +109,11 @@ func (w *world) zfsDestroy(args []string) error {
 	})
 }
 
-var orphanInTree = regexp.MustCompile("belongs to the replica (\\S+) of another share.*`zfs set tarn:exclude=on " + poolName + "/(\\S+)`")
+var orphanInTree = regexp.MustCompile("(?:belongs to the replica (\\S+) of another share|was on this host before the group moved here)" +
+	".*`zfs set tarn:exclude=on " + poolName + "/(\\S+)`")
 
-// excludeOrphan follows the advice about the copy of a member that a forced promotion has left behind. By datasets.md that
-// is a problem until a person decides.
+// excludeOrphan follows the advice about a dataset that a promotion has left behind in a tree. By datasets.md that is a
+// problem until a person decides.
 func (w *world) excludeOrphan(problem string) {
 	found := orphanInTree.FindStringSubmatch(problem)
 	if found == nil {
