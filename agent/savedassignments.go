@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -12,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"tarn/internal/durable"
@@ -22,9 +20,6 @@ import (
 // assignmentsFile, in the data directory, has a SHA-256 and then the assignments with which an agent starts if no
 // leader answers.
 const assignmentsFile = "assignments"
-
-// bootField is a field number that AssignmentsResponse does not have. In assignmentsFile it carries Config.Machine.
-const bootField = 100_000
 
 // savedAssignments keeps assignmentsFile.
 type savedAssignments struct {
@@ -38,9 +33,7 @@ type savedAssignments struct {
 func openSavedAssignments(w *workers) (*savedAssignments, []*tarnv1.Assignment) {
 	s := &savedAssignments{workers: w, changed: make(signal, 1), rules: savedRules{awaited: make(signal, 1)}}
 	former := s.load()
-	s.rules.add(func() []*tarnv1.Assignment {
-		return slices.DeleteFunc(slices.Clone(former), (*tarnv1.Assignment).GetSuspended)
-	})
+	s.rules.add(func() []*tarnv1.Assignment { return former })
 	return s, former
 }
 
@@ -100,7 +93,6 @@ func (s *savedAssignments) save() (released []string) {
 	all := s.rules.add(func() []*tarnv1.Assignment { return resumable(s.workers.assignments()) })
 	slices.SortFunc(all, func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(&tarnv1.AssignmentsResponse{Assignments: all})
-	wire = append(wire, s.boot()...)
 	sum := sha256.Sum256(wire)
 	if err == nil && sum != s.sum {
 		err = durable.Replace(s.file(), append(sum[:], wire...))
@@ -125,13 +117,8 @@ func byReplica(all []*tarnv1.Assignment) map[string]*tarnv1.Assignment {
 	return byID
 }
 
-// boot returns the encoded bootField of this boot.
-func (s *savedAssignments) boot() []byte {
-	return protowire.AppendString(protowire.AppendTag(nil, bootField, protowire.BytesType), s.workers.cfg.Machine)
-}
-
-// load returns the saved assignments, or none if the file is missing or damaged. Those of an earlier boot are suspended: their
-// clients may have been denied since.
+// load returns the saved assignments, or none if the file is missing or damaged. They are suspended, so that no copy is
+// exported: its clients may have been denied while no agent ran.
 func (s *savedAssignments) load() []*tarnv1.Assignment {
 	text, err := os.ReadFile(s.file())
 	saved := &tarnv1.AssignmentsResponse{}
@@ -149,7 +136,7 @@ func (s *savedAssignments) load() []*tarnv1.Assignment {
 		return nil
 	}
 	for _, as := range saved.GetAssignments() {
-		as.Suspended = !bytes.HasSuffix(text, s.boot()) || s.workers.cfg.Machine == ""
+		as.Suspended = true
 	}
 	return saved.GetAssignments()
 }

@@ -46,7 +46,8 @@ const (
 	Version11 = 11
 	// Version12 adds removal checks, pinned snapshots, pledges, and evacuations and failbacks that the leader runs.
 	Version12 = 12
-	// Version13 keeps a service address reserved while a host that lost its share may still serve at it.
+	// Version13 keeps a service address reserved while a host that lost its share may still serve at it, and keeps
+	// the source of a recovery from being deleted.
 	Version13 = 13
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version13

@@ -62,12 +62,14 @@ func (w *world) deleteCopy(args []string) error {
 	return w.deleteReplica(w.oracle.replicaOn(w.oracle.share(args[0]), w.machine(args[1])))
 }
 
-// deleteReplica uses force only if the replica's host is off.
+// deleteReplica uses force only if the replica's host is off, and never against the source of a recovery.
 func (w *world) deleteReplica(r *tarnv1.Replica) error {
 	if r == nil {
 		return errUntrue
 	}
-	_, err := ask(w, w.api.Replicas.DeleteReplica, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: !w.oracle.hostOf(r).on()})
+	share, _ := w.oracle.log.Share(r.GetShareId())
+	force := !w.oracle.hostOf(r).on() && share.GetFencing().GetRecoveringFrom() != r.GetId()
+	_, err := ask(w, w.api.Replicas.DeleteReplica, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: force})
 	return err
 }
 

@@ -126,3 +126,15 @@ func TestDeletedFormerOwnerKeepsWritesThatItCouldNotCompare(t *testing.T) {
 		10s await
 	`)
 }
+
+func TestSourceOfARecoveryIsNotDeleted(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true}, `
+		0s share a s1 dr manual
+		0s copy a box
+		0s calm
+		5s off s1
+		0s cut s2 box
+		30s recover a s2
+		2s delete-copy a box
+	`)
+}
