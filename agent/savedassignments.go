@@ -117,8 +117,8 @@ func byReplica(all []*tarnv1.Assignment) map[string]*tarnv1.Assignment {
 	return byID
 }
 
-// load returns the saved assignments, or none if the file is missing or damaged. They are suspended, so that no copy is
-// exported: its clients may have been denied while no agent ran.
+// load returns the saved assignments, or none if the file is missing or damaged. The exports of copies are withheld:
+// their clients may have been denied while no agent ran.
 func (s *savedAssignments) load() []*tarnv1.Assignment {
 	text, err := os.ReadFile(s.file())
 	saved := &tarnv1.AssignmentsResponse{}
@@ -136,7 +136,9 @@ func (s *savedAssignments) load() []*tarnv1.Assignment {
 		return nil
 	}
 	for _, as := range saved.GetAssignments() {
-		as.Suspended = true
+		if as.GetRole() == tarnv1.Role_ROLE_SECONDARY && as.GetExports() != nil {
+			as.Exports.ServiceOnly = true // a copy has no service address
+		}
 	}
 	return saved.GetAssignments()
 }

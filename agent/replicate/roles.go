@@ -214,6 +214,7 @@ func (s *state) rebaseTo(common *zfs.GUID) action {
 func followRules(s *state) []rule {
 	differs := len(s.differing()) > 0
 	show := s.readable() && !s.a.GetSuspended() && !s.locked() && !differs && !s.unclaimed() && !s.offPath()
+	export := show && !s.a.GetExports().GetServiceOnly()
 	return []rule{
 		may(len(s.unnoted()) > 0, do(doNote)),
 		may(s.hasMountUnit(), do(doDropMountUnit)),
@@ -223,12 +224,12 @@ func followRules(s *state) []rule {
 		may(s.locked() && s.keyErr == nil, do(doLoadKey)),
 		// Otherwise clients would see the directory underneath the mountpoint.
 		may(s.reachable() && !s.f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
-		may(!show && s.reachable(), do(doUnexport)),
+		may(!export && s.reachable(), do(doUnexport)),
 		may(!show && s.f.ds.Mounted || s.f.astray && !s.released, do(doUnmount)),
 		may(s.props.outdated && !s.inRecovery(), do(doAskProperties)),
 		may(s.propertiesDue(), do(doProperties)),
 		may(show && s.confirmed && s.propertiesRead() && !s.f.ds.Mounted && !s.reachable(), do(doMount)),
-		may(show && s.confirmed && s.propertiesRead() && s.f.ds.Mounted && !s.exported(true), action{kind: doExport, readOnly: true}),
+		may(export && s.confirmed && s.propertiesRead() && s.f.ds.Mounted && !s.exported(true), action{kind: doExport, readOnly: true}),
 		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
 		may(s.hasRemovedSnapshot(), do(doRetire)),
 		may(s.a.GetSource() == nil && !s.inRecovery(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
