@@ -19,9 +19,9 @@ func (s *state) unsent() bool {
 		return s.f.marks.Epoch < s.a.GetEpoch()
 	}
 	// A former owner is marked as a copy before it has reached its source.
-	last, base := s.lastUnreceived(), s.successorBase()
-	return strings.HasPrefix(last.Name, naming.DivergentPrefix) ||
-		slices.ContainsFunc(s.f.versions, func(v zfs.Version) bool { return v.GUID == base && v.CreateTXG < last.CreateTXG })
+	last := s.lastUnreceived()
+	base, wasOwner := s.successorBase()
+	return strings.HasPrefix(last.Name, naming.DivergentPrefix) || wasOwner && last.GUID != 0 && last.GUID != base
 }
 
 // lastUnreceived returns the newest snapshot from before the dataset became a copy. It returns no snapshot if the
@@ -38,13 +38,13 @@ func (s *state) lastUnreceived() zfs.Version {
 	return zfs.Version{}
 }
 
-// successorBase returns the snapshot with which the next owner after this replica began, or 0 if there was none.
-func (s *state) successorBase() (base zfs.GUID) {
+// successorBase returns the snapshot with which the next owner after this replica began, and whether there was one.
+func (s *state) successorBase() (base zfs.GUID, wasOwner bool) {
 	lineage := s.a.GetLineage()
 	for i := 1; i < len(lineage); i++ {
 		if lineage[i-1].GetOwnerReplicaId() == s.a.GetReplicaId() {
-			base = zfs.GUID(lineage[i].GetBaseGuid())
+			base, wasOwner = zfs.GUID(lineage[i].GetBaseGuid()), true
 		}
 	}
-	return base
+	return base, wasOwner
 }

@@ -19,6 +19,9 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 			ReplicaId: o.GetReplicaId(), ShareId: o.GetShareId(), Pool: o.GetPool(), Role: tarnv1.Role_ROLE_DELETING, Dataset: o.GetDataset(),
 			Epoch: o.GetEpoch(), Established: true, KeepUnsent: o.GetKeepUnsent(), SetAside: o.GetKeepUnsent() && raftfsm.Mirrored(share),
 		})
+		if o.GetKeepUnsent() && !raftfsm.Mirrored(share) {
+			out[len(out)-1].Lineage = share.GetFencing().GetLineage()
+		}
 		if o.GetSource() {
 			out[len(out)-1].Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
 		}

@@ -138,3 +138,18 @@ func TestSourceOfARecoveryIsNotDeleted(t *testing.T) {
 		2s delete-copy a box
 	`)
 }
+
+func TestFormerOwnerDeletedByForceKeepsItsUnsentSnapshots(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s2 dr manual
+		0s copy a s1
+		0s calm
+		7s cut s2 s1
+		5s pause-writes a
+		30s off s2
+		40s fail-over s2
+		6s boot
+		30s off s2
+		15s delete-copy a s2
+	`)
+}
