@@ -40,7 +40,11 @@ func (tx *txn) passEpoch(t *raftv1.ShareTransition) bool {
 	owner, _ := tx.owner(s)
 	next := changeShare(s)
 	next.Fencing.Epoch = t.GetForeignEpoch()
-	tx.nextEpoch(next.GetFencing(), owner.GetHeadGuid())
+	base := owner.GetHeadGuid()
+	if tx.s.minVersion >= Version13 {
+		base = 0 // the owner may have followed the foreign epoch, and put its recorded head aside
+	}
+	tx.nextEpoch(next.GetFencing(), base)
 	tx.saveShare(s, next)
 	return true
 }

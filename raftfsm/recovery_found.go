@@ -103,7 +103,8 @@ func (tx *txn) foundSource(s *tarnv1.Share, said *tarnv1.Replica) *Error {
 		tx.removeReplica(beside)
 	}
 	r := tx.newReplica(&tarnv1.Replica{Id: said.GetId(), Pool: said.GetPool()}, s, host)
-	r.Dataset, r.Container, r.Offsite, r.ReplicaState = "", "", offsiteSettings(nil, !host.GetOffsite()), tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
+	r.Dataset, r.Container, r.ReplicaState = "", "", tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
+	r.Offsite = offsiteSettings(tx.settingsOfGroup(s, said), !host.GetOffsite())
 	r.Offsite.LentWithoutHistory = said.GetOffsite().GetLentWithoutHistory()
 	if r.Offsite.LentGuid, r.Offsite.LentUntil = said.GetOffsite().GetLentGuid(), said.GetOffsite().GetLentUntil(); known {
 		r = tx.changeReplica(old)
@@ -113,6 +114,15 @@ func (tx *txn) foundSource(s *tarnv1.Share, said *tarnv1.Replica) *Error {
 	tx.notePool(r, host)
 	tx.putReplica(r)
 	return nil
+}
+
+// settingsOfGroup returns the RPO, hours and rate limit of the group's copy beside a member's, or nil.
+func (tx *txn) settingsOfGroup(member *tarnv1.Share, r *tarnv1.Replica) *tarnv1.Offsite {
+	group, ok := tx.s.Share(member.GetGroupId())
+	if !ok || !IsMember(member) || tx.s.minVersion < Version13 {
+		return nil
+	}
+	return tx.s.Beside(group, r).GetOffsite()
 }
 
 // withdrawOrders ends the orders to destroy data on an off-site host. They may be an intruder's.

@@ -47,7 +47,8 @@ const (
 	// Version12 adds removal checks, pinned snapshots, pledges, and evacuations and failbacks that the leader runs.
 	Version12 = 12
 	// Version13 keeps a service address reserved while a host that lost its share may still serve at it, and keeps
-	// the source of a recovery from being deleted.
+	// the source of a recovery from being deleted. A member that a recovery finds gets its group's off-site settings, and
+	// an epoch that passes a foreign one has no base.
 	Version13 = 13
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version13

@@ -112,6 +112,9 @@ func (t Terms) checkReplica(c *Candidate) Obstacle {
 	case t.MayReplace(c):
 	case t.checkKey(c) != "":
 		return t.checkKey(c)
+	case t.Unrelated && t.Member:
+		return Obstaclef("dataset %s has no snapshot in common with its namesake on the active host, and tarn leaves it alone: "+
+			"move it out of the tree on this host, with `zfs rename %s NEW-NAME`", c.Name, display.ShellWord(c.Name))
 	case t.Unrelated:
 		return Obstaclef("dataset %s has no snapshot in common with the share's active replica: replicate it first, or create the replica without it", c.Name)
 	case !t.Secondary && t.SizeGiB > 0 && c.Used > t.SizeGiB*gib:

@@ -109,7 +109,7 @@ func (s *service) observeHost(m *machine) {
 	}
 }
 
-// forget ends the promises that rest on what a host has saved.
+// forget ends the promises that rest on a host's saved files.
 func (s *service) forget(m *machine) {
 	for _, share := range s.w.oracle.shares() {
 		if f := s.shares[share.GetId()]; f != nil && s.w.oracle.replicaOn(share, m) != nil {

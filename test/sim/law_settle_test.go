@@ -48,6 +48,9 @@ func (w *world) settle() {
 			break
 		}
 		w.excludeOrphan(unsettled.Error())
+		if time.Since(begun) > time.Minute {
+			w.renameNamesakes()
+		}
 		if time.Since(begun) > settlingTime {
 			w.describe()
 			w.broken(settles, "%v", unsettled)
@@ -115,7 +118,9 @@ func (o *oracle) checkShareSettled(s *tarnv1.Share) error {
 	}
 	o.idle[s.GetName()] = true
 	for _, r := range o.log.ReplicasOfShare(s.GetId()) {
-		if o.contentOf(r) != o.contentOf(o.ownerOf(s)) {
+		// Before command version 13, a recovery gives the copy of an unknown member the default RPO.
+		mayRest := o.w.cluster.OldNode != "" && r.GetOffsite().GetRpo().AsDuration() > settlingTime
+		if !mayRest && o.contentOf(r) != o.contentOf(o.ownerOf(s)) {
 			return fmt.Errorf("the copy of %s on %s does not catch up", s.GetName(), o.hostOf(r).name)
 		}
 	}

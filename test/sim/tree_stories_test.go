@@ -29,3 +29,28 @@ func TestTreeIsForcedDuringTheFirstCopyOfAMember(t *testing.T) {
 		14s force a s2
 	`)
 }
+
+func TestNewMemberHasTheNameOfOneThatWasLeftBehind(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, FirstCopy: 5 * time.Second}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s zfs-create a/p
+		0s cut s1 s2
+		20s off s1
+		20s force a s2
+		10s zfs-create a/p
+	`)
+}
+
+func TestMembersThatARecoveryFindsKeepTheRPOOfTheirGroup(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2, Offsite: true, FirstCopy: 20 * time.Second}, `
+		0s tree a s2 box manual
+		10s off s1
+		13s take-over s2
+		5s cut s2 s1
+		0s boot s1
+		2s off s2
+		2s take-over s1
+		37s recover a s1
+	`)
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -24,7 +25,7 @@ var treeEvents = []event{
 	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
 }
 
-// createTree takes the tree's name, its host, the host of its first copy, and auto or manual. It does what `tarn replicate -r` does.
+// createTree takes the tree's name, its host, the host of its first copy, and auto or manual. It acts like `tarn replicate -r`.
 func (w *world) createTree(args []string) error {
 	name, pool := args[0], w.machine(args[1]).host.pool.Load()
 	for _, dataset := range []string{name, name + "/m", name + "/m/n"} {
@@ -123,6 +124,19 @@ func (w *world) excludeOrphan(problem string) {
 		_ = w.changeTree(found[2], func(ctx context.Context, pool *memzfs.Host) error { // the problem stays if it fails
 			return pool.Set(ctx, poolName+"/"+found[2], map[string]string{"tarn:exclude": "on"})
 		})
+	}
+}
+
+var unrelatedNamesake = regexp.MustCompile("replica \\S+/(\\w+) is in error: .*`zfs rename (\\S+) NEW-NAME`")
+
+// renameNamesakes follows the advice about datasets that are in the way of the copies of new members.
+func (w *world) renameNamesakes() {
+	status, _ := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
+	for _, problem := range status.GetProblems() {
+		if found := unrelatedNamesake.FindStringSubmatch(problem); found != nil {
+			err := w.machine(found[1]).host.pool.Load().Rename(context.Background(), found[2], poolName+"/"+uuid.NewString())
+			w.note("    %s is renamed on %s: %v", found[2], found[1], err)
+		}
 	}
 }
 
