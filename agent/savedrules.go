@@ -36,7 +36,7 @@ func (s *savedRules) add(current func() []*tarnv1.Assignment) []*tarnv1.Assignme
 	return all
 }
 
-// settle notes what the files have after a write. saved returns nil for a replica without a file, and false if its file is
+// settle notes the content of the files after a write. saved returns nil for a replica without a file, and false if its file is
 // unknown. settle returns the replicas whose reports have waited.
 func (s *savedRules) settle(saved func(replicaID string) (*tarnv1.Assignment, bool)) (released []string) {
 	s.mu.Lock()

@@ -183,7 +183,8 @@ func (g *versionGate) mayVote(ctx context.Context, s consensus.Server) error {
 		return fmt.Errorf("ask for its command version: %w", err)
 	}
 	if have := g.state.View().CommandVersion(); knows < have {
-		return fmt.Errorf("%w: the cluster is at command version %d, and %s knows up to %d: install a newer tarn on it", consensus.ErrTooOld, have, s.Addr, knows)
+		return fmt.Errorf("%w: the cluster is at command version %d, and %s knows up to %d: install a newer tarn on it",
+			consensus.ErrTooOld, have, s.Addr, knows)
 	}
 	return nil
 }

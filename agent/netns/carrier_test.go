@@ -26,7 +26,7 @@ func addAddress(link, address, peer string) error {
 	return netlink.AddrAdd(linkNamed(link), a)
 }
 
-// wantUnplugged compares what is unplugged with the names and addresses that should be.
+// wantUnplugged compares the unplugged names and addresses with the expected ones.
 func wantUnplugged(want string) error {
 	found, err := FindUnplugged()
 	var got []string

@@ -33,7 +33,7 @@ func (w *Worker) awaitTreeForExport(ctx context.Context) error {
 }
 
 // awaitMounts returns home.ErrWaits while members of the tree are not mounted. Root's record also has the orphans in the
-// tree, which nobody will mount.
+// tree, which stay unmounted.
 func (w *Worker) awaitMounts(ctx context.Context) error {
 	err := w.home().AwaitMounts(ctx)
 	if errors.Is(err, home.ErrWaits) && w.cfg.MembersMounted != nil && w.cfg.MembersMounted(w.s.a) {

@@ -135,6 +135,7 @@ func portsSaidOff(v *raftfsm.View, node *tarnv1.ControlNode, off []string) (all 
 }
 
 func notOff(p port) error {
-	return gate.Refused(cause.NeedsDecision, "", "%s, and may take writes. If it is silent, %s. If another machine has that address now, add --ignore-open-port",
+	return gate.Refused(cause.NeedsDecision, "",
+		"%s, and may take writes. If it is silent, %s. If another machine has that address now, add --ignore-open-port",
 		display.NotOff(p.sign()), display.CheckLine)
 }

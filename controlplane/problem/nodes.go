@@ -31,8 +31,8 @@ func (t *tally) checkNodeVersion(n NodeUpkeep) {
 		return
 	}
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE, about: aboutNode(n.ID, n.Address), command: "tarn runbook upgrade"}
-	t.addProblem(f, "the node at %s is too old to take part: it knows command version %d, and the cluster is at %d. Upgrade tarn there; it then joins by itself.",
-		n.Address, n.CommandVersion, t.View.CommandVersion())
+	t.addProblem(f, "the node at %s is too old to take part: it knows command version %d, and the cluster is at %d. "+
+		"Upgrade tarn there; it then joins by itself.", n.Address, n.CommandVersion, t.View.CommandVersion())
 }
 
 func (t *tally) isTooOld(n NodeUpkeep) bool {

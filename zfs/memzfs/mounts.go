@@ -101,7 +101,7 @@ func (h *Host) Users(_ context.Context, mountpoint string) ([]string, error) {
 	return nil, nil
 }
 
-// Fence does what zfs.Fence does with the kernel's ZFS, without running the hooks: it sets readonly=on, and unmounts
+// Fence acts like zfs.Fence on the kernel's ZFS, without running the hooks: it sets readonly=on, and unmounts
 // the filesystem and those below it. One with zfs.PropSpared stays, unless it is mounted inside the filesystem.
 func (h *Host) Fence(name string) {
 	h.mu.Lock()

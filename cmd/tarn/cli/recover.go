@@ -203,11 +203,12 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 	return plan, err
 }
 
-// formerHostsWarning says what the hosts do that had the shares before a recovery.
+// formerHostsWarning describes the danger from the hosts that had the shares before a recovery.
 const formerHostsWarning = `The hosts that had these shares have to stay off, reach the cluster, or be wiped:
-  one that is only cut off may still serve them, and answer at the service addresses that the new host gets
-  one that boots and reaches no node serves each share that has no service address and never had a copy on another host at home, and takes writes there; off-site and local copies do not count
-  it stops for good as soon as a node answers it`
+  A host that is only cut off may still serve them, also at the service addresses that the new host gets.
+  A host that boots and reaches no node takes writes again, unless the share has a service address or ever had a copy
+  on another host at home. Off-site and local copies do not count.
+  Either host stops for good as soon as a node answers it.`
 
 const givenUpQuestion = "Their other replicas are given up. Go on only if you have made sure that the hosts which are down are off."
 

@@ -173,7 +173,8 @@ func unanswered(address string, err error) install.Finding {
 	if connect.IsWireError(err) {
 		return install.Wrong("node", "tarn doctor, there", "%s: %s", address, command.ErrorText(err))
 	}
-	return install.Wrong("node", display.CheckLine, "%s accepts connections, so it is not off, but does not answer: %s", address, command.ErrorText(err))
+	return install.Wrong("node", display.CheckLine,
+		"%s accepts connections, so it is not off, but does not answer: %s", address, command.ErrorText(err))
 }
 
 // askNode calls GetNode on the first node that answers. It authenticates with m, and asks the node to

@@ -1741,7 +1741,7 @@ type Exports struct {
 	// The share is a member of a group. NFSv3 clients enter it from the export above it. Its service address
 	// is that of the group's share, with a longer path.
 	Member bool `protobuf:"varint,330,opt,name=member,proto3" json:"member,omitempty"`
-	// Set by the agent: the export at the host's own address follows later.
+	// Set by the agent: the export at the host's own address follows later, as does that of a copy without a leader.
 	ServiceOnly   bool `protobuf:"varint,331,opt,name=service_only,json=serviceOnly,proto3" json:"service_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
