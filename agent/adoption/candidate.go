@@ -2,6 +2,7 @@
 package adoption
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"tarn/agent/home"
 	"tarn/agent/inventory"
+	"tarn/agent/naming"
 	"tarn/internal/mounts"
 	"tarn/zfs"
 )
@@ -43,7 +45,7 @@ func Look(ctx context.Context, e home.Engine, base, name string, assigned func(r
 		return nil, fmt.Errorf("look at %s: %w", name, err)
 	}
 	c := &Candidate{Dataset: list[0], Marks: inventory.MarksOf(list[0])}
-	if id := inventory.HeldBy(c.Dataset, base); id != "" && assigned != nil {
+	if id := cmp.Or(inventory.HeldBy(c.Dataset, base), c.lostBy()); id != "" && assigned != nil {
 		c.Stray = assigned(id) == ""
 	}
 	if inventory.IsContainer(c.Dataset) {
@@ -56,6 +58,14 @@ func Look(ctx context.Context, e home.Engine, base, name string, assigned func(r
 		c.Below = list[1].Name
 	}
 	return c, nil
+}
+
+// lostBy returns the replica that had begun to adopt the dataset under another name, or "".
+func (c *Candidate) lostBy() string {
+	if from := c.Local(naming.MarkFrom); c.Marks.Role != "" || from == "" || from == c.Name {
+		return ""
+	}
+	return c.Marks.Replica
 }
 
 // mountsAtBoot reports whether the text of an fstab(5) mounts the dataset without being asked.

@@ -2,6 +2,9 @@ package adoption
 
 import (
 	"testing"
+
+	"tarn/agent/naming"
+	"tarn/zfs/memzfs"
 )
 
 func TestMountsAtBoot(t *testing.T) {
@@ -9,6 +12,31 @@ func TestMountsAtBoot(t *testing.T) {
 	for dataset, want := range map[string]bool{"tank/a": true, "tank/b": false, "tank/c d": true, "tank/old": false, "tank": false} {
 		if got := mountsAtBoot(fstab, dataset); got != want {
 			t.Errorf("%s: %v", dataset, got)
+		}
+	}
+}
+
+func TestDatasetThatWasRenamedDuringItsAdoptionCanBeAdoptedAgain(t *testing.T) {
+	for name, c := range map[string]struct {
+		from, assigned string
+		adoptable      bool
+	}{
+		"the first adoption has ended":     {"tank/old", "", true},
+		"the first adoption runs":          {"tank/old", "tank/old", false},
+		"another agent may be adopting it": {"tank/new", "", false},
+	} {
+		pool := memzfs.New(1, "tank")
+		marks := map[string]string{naming.MarkShare: "s1", naming.MarkReplica: "r1", naming.MarkFrom: c.from}
+		if err := pool.Create(t.Context(), "tank/new", marks, false); err != nil {
+			t.Fatal(err)
+		}
+		found, err := Look(t.Context(), pool, "tank/tarn", "tank/new", func(string) string { return c.assigned })
+		if err != nil {
+			t.Fatal(err)
+		}
+		terms := Terms{Base: "tank/tarn", Replica: "r2", InPlace: true, InTree: true, Member: true}
+		if obstacle := terms.Check(found); (obstacle == "") != c.adoptable {
+			t.Errorf("%s: the obstacle is %q", name, obstacle)
 		}
 	}
 }
