@@ -31,7 +31,8 @@ func (tx *txn) changeIsolation(t *raftv1.ShareTransition) bool {
 }
 
 // passEpoch moves the share, with the same owner, to an epoch above a foreign one that this log never
-// issued. The replica with data of the foreign epoch then sets those data aside and follows the owner.
+// issued. The replica with data of the foreign epoch then sets those data aside and follows the owner. An
+// owner that has followed the foreign epoch itself goes on with the data that it has now.
 func (tx *txn) passEpoch(t *raftv1.ShareTransition) bool {
 	s, ok := tx.s.Share(t.GetId())
 	if !ok || isFencing(s) || isReverting(s) || Unsettled(s) || t.GetForeignEpoch() <= s.GetFencing().GetEpoch() {

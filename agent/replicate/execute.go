@@ -101,7 +101,7 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 	case doRetire:
 		return w.retire(ctx)
 	case doDropSnapshots:
-		return w.dropSnapshots(ctx, w.l.dataset())
+		return w.dropOwnSnapshots(ctx)
 	case doDestroy:
 		err := e.Destroy(ctx, w.l.dataset())
 		w.seek = w.seek && err != nil // after a destroy there is no renamed dataset to search for

@@ -18,7 +18,7 @@ var (
 	errMissing    = errors.New("the dataset is missing: restore it, or promote another replica and delete this one")
 	errNoBase     = errors.New("the dataset lacks the snapshot from which its epoch starts: somebody has rolled it back, or destroyed that. Promote another replica: this one then follows it, and what it has is put aside")
 	errNoRevert   = errors.New("the dataset lacks the snapshot to revert to: `tarn share reset-state SHARE available` gives the revert up, and the share is served as it was")
-	errUnsent     = errors.New("the dataset was written as the active replica's until its host was lost, and nobody else may have all of that: it is kept; `tarn host orphans list` shows it")
+	errUnsent     = errors.New("the dataset, or one below it, may have writes that no other replica has: it is kept; `tarn host orphans list` shows it")
 	errNoSource   = errors.New("assignment names no source to pull from")
 	errNoOrigin   = errors.New("no replica has the snapshot that the share is made from: repair one that should have it, or delete the share")
 )
@@ -303,6 +303,7 @@ func deleteRules(s *state) []rule {
 	return []rule{
 		must(f.moved != nil, do(doFinishAside)),
 		must(f.ds == nil && s.exposed(), do(doUnexport)),
+		must(s.staysWithParent(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errUnsent)),
 		must(f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{f.away, s.l.dataset()})),
 		must(mine && s.unclaimed(), do(doClaim)),
 		must(mine && s.reachable(), do(doUnexport)),

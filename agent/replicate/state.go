@@ -129,6 +129,8 @@ type episode struct {
 	// These fields describe the dataset to adopt. compared means that it has a common snapshot with
 	// the source, and unrelated that it has none. formerFree means that its unmount has succeeded.
 	compared, unrelated, formerFree bool
+	// orphanBelow means that the deletion has found a member below the dataset that stays.
+	orphanBelow bool
 	// pathTried means that the former mountpoint has been set, or was rejected.
 	pathTried bool
 	// begun is when the episode began or its last pause ended, and revertErr the cause for which its revert was given up.

@@ -1,27 +1,37 @@
 package replicate
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"strings"
 
+	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
 // unsent reports whether a replica that is being deleted may have data that no other replica has, because it was active
-// in an earlier epoch, was never demoted, and has not followed its successor.
+// in an earlier epoch and has not followed its successor. The datasets above such a member stay with it.
 func (s *state) unsent() bool {
-	if !s.a.GetKeepUnsent() {
+	switch {
+	case !s.a.GetKeepUnsent():
 		return false
-	}
-	if s.f.marks.Role == inventory.RolePrimary {
+	case s.orphanBelow:
+		return true
+	case s.f.marks.Role == inventory.RolePrimary:
 		return s.f.marks.Epoch < s.a.GetEpoch()
 	}
 	// A former owner is marked as a copy before it has reached its source.
 	last := s.lastUnreceived()
-	base, wasOwner := s.successorBase()
-	return strings.HasPrefix(last.Name, naming.DivergentPrefix) || wasOwner && last.GUID != 0 && last.GUID != base
+	return strings.HasPrefix(last.Name, naming.DivergentPrefix) || last.GUID != 0 && s.mayEndAnEpoch(last)
+}
+
+// staysWithParent reports whether a member that is deleted with its tree lies in the divergent copy of its parent.
+func (s *state) staysWithParent() bool {
+	return s.a.GetKeepUnsent() && !s.a.GetSetAside() && strings.HasPrefix(s.f.away, s.l.divergents()+"/")
 }
 
 // lastUnreceived returns the newest snapshot from before the dataset became a copy. It returns no snapshot if the
@@ -38,13 +48,42 @@ func (s *state) lastUnreceived() zfs.Version {
 	return zfs.Version{}
 }
 
-// successorBase returns the snapshot with which the next owner after this replica began, and whether there was one.
-func (s *state) successorBase() (base zfs.GUID, wasOwner bool) {
+// mayEndAnEpoch reports whether the dataset may have made a snapshot from which no later epoch has gone on. The lineage need
+// not name this replica: a takeover or a restore can have voided its epoch.
+func (s *state) mayEndAnEpoch(last zfs.Version) bool {
 	lineage := s.a.GetLineage()
-	for i := 1; i < len(lineage); i++ {
-		if lineage[i-1].GetOwnerReplicaId() == s.a.GetReplicaId() {
-			base, wasOwner = zfs.GUID(lineage[i].GetBaseGuid()), true
+	switch {
+	case len(lineage) == 0: // the whole share was deleted
+	case s.a.GetRemovalCheck() != nil: // the leader compares the snapshots
+	case s.f.marks.Role == inventory.RoleReplica && len(s.f.received) == 0: // a copy from before naming.MarkReceived
+	default:
+		return !slices.ContainsFunc(lineage, func(e *tarnv1.LineageEntry) bool { return zfs.GUID(e.GetBaseGuid()) == last.GUID })
+	}
+	return false
+}
+
+// dropOwnSnapshots destroys the snapshots of a replica that is being deleted, once no member below it can stay.
+func (w *Worker) dropOwnSnapshots(ctx context.Context) error {
+	if err := w.awaitDeletionsBelow(ctx); err != nil || w.s.orphanBelow {
+		return err
+	}
+	return w.dropSnapshots(ctx, w.l.dataset())
+}
+
+// awaitDeletionsBelow returns home.ErrWaits while members below the dataset are assigned, and notes those that have stayed.
+func (w *Worker) awaitDeletionsBelow(ctx context.Context) error {
+	if !w.s.inTree() || !w.s.a.GetKeepUnsent() {
+		return nil
+	}
+	list, err := w.cfg.Engine.Datasets(ctx, w.l.place)
+	for _, d := range list {
+		switch id := inventory.PlacedBy(d, w.l.root()); {
+		case id == "" || id == w.l.replica:
+		case w.cfg.Assigned(id) != "":
+			return fmt.Errorf("%w: it waits until %s has been deleted", home.ErrWaits, d.Name)
+		default:
+			w.s.orphanBelow = true
 		}
 	}
-	return base, wasOwner
+	return err
 }

@@ -124,7 +124,8 @@ func storageFault(e *tarnv1.ReplicaError) bool {
 	return false
 }
 
-const keptUnsent = "A replica was deleted that had been the active one until its host was lost. Its data are kept, since it may have writes that no other replica has: an operator can list them with `tarn host orphans list`."
+const keptUnsent = "A replica was deleted that had not followed the active one since it was active itself. " +
+	"Its data are kept, since it may have writes that no other replica has: an operator can list them with `tarn host orphans list`."
 
 func deleteFailed(e *tarnv1.ReplicaError) string {
 	if e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY {

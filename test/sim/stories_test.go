@@ -153,3 +153,20 @@ func TestFormerOwnerDeletedByForceKeepsItsUnsentSnapshots(t *testing.T) {
 		15s delete-copy a s2
 	`)
 }
+
+func TestDeletedOwnerOfAVoidedEpochKeepsItsWrites(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s calm
+		10s off s1
+		13s take-over s2
+		30s pause-writes a
+		60s off s2
+		0s boot s1
+		30s take-over s1
+		30s stop s1
+		30s boot s2
+		90s delete-copy a s2
+	`)
+}

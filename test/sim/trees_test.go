@@ -140,23 +140,17 @@ func (w *world) renameNamesakes() {
 	}
 }
 
-// renameOrphans frees the name of a tree on the hosts that have kept datasets of deleted replicas. Until a person has done that,
-// the deletion of their parents waits, and tarn makes no new copy there.
+// renameOrphans frees the name of a tree on the hosts whose replicas were deleted by force. Until a person has done that,
+// tarn makes no new copy there.
 func (w *world) renameOrphans() {
 	for _, m := range w.hosts {
 		for _, s := range w.oracle.shares() {
-			if r := w.oracle.replicaOn(s, m); r == nil || r.GetStatus() == tarnv1.Status_STATUS_DELETING {
-				w.renameOrphansIn(m.host.pool.Load(), poolName+"/"+s.GetName())
+			pool, name := m.host.pool.Load(), poolName+"/"+s.GetName()
+			d, _, exists := pool.Peek(name)
+			id := d.Local("tarn:replica")
+			if _, known := w.oracle.log.Replica(id); exists && id != "" && !known && !slices.Contains(pool.Mounted(), name) {
+				_ = pool.Rename(context.Background(), name, name+"-"+id) // the next look tries again
 			}
-		}
-	}
-}
-
-func (w *world) renameOrphansIn(pool *memzfs.Host, root string) {
-	for _, d := range pool.PeekTree(root) {
-		id := d.Local("tarn:replica")
-		if _, known := w.oracle.log.Replica(id); id != "" && !known && !slices.Contains(pool.Mounted(), d.Name) {
-			_ = pool.Rename(context.Background(), d.Name, root+"-"+id) // the next look tries again
 		}
 	}
 }

@@ -702,7 +702,7 @@ type Assignment struct {
 	// name to restore when the replica is unmanaged. Empty if tarn created the dataset.
 	ManagedFrom string `protobuf:"bytes,28,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
 	// With role DELETING: keep the data if they were written while the replica was active and it has not
-	// been demoted since, because no other replica may have all of them.
+	// followed its successor since, because no other replica may have all of them.
 	KeepUnsent bool `protobuf:"varint,150,opt,name=keep_unsent,json=keepUnsent,proto3" json:"keep_unsent,omitempty"`
 	// The wanted owner and mode of the root directory. Set for the active replica until they have been
 	// applied.
