@@ -53,6 +53,10 @@ func (r *round) stonith(hostID string) *StonithRule {
 // exceeds the operator's consent.
 func (r *round) prove(s *shareFacts) {
 	proof, detail := r.proof(s)
+	if proof == unproved && r.returnedAndStuck(s) {
+		r.cancelStopped(s, "the host of the active replica is back, and has not confirmed that it has stopped", adviceOnReturn)
+		return
+	}
 	if proof == unproved || s.report(s.fencing.GetTargetReplicaId()) == nil {
 		return // The loss is unknown until the target has reported its snapshots.
 	}
@@ -68,6 +72,12 @@ func (r *round) prove(s *shareFacts) {
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_CommitProof{CommitProof: &raftv1.CommitProof{
 		ShareId: s.GetId(), OpId: s.fencing.GetOpId(), Epoch: s.fencing.GetEpoch(), Proof: proof, Detail: detail, Loss: loss,
 	}}})
+}
+
+// returnedAndStuck reports whether no proof will come, as for a member that was destroyed. The owner is back, so that no
+// attestation counts. It has no lease that could end, and its demotion is overdue.
+func (r *round) returnedAndStuck(s *shareFacts) bool {
+	return r.ownerReturned(s) && !r.provable(s, s.replica(s.owner()).GetHostId()) && r.timeUp(s)
 }
 
 func (r *round) proof(s *shareFacts) (tarnv1.FencingProof, string) {

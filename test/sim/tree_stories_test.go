@@ -54,3 +54,28 @@ func TestMembersThatARecoveryFindsKeepTheRPOOfTheirGroup(t *testing.T) {
 		37s recover a s1
 	`)
 }
+
+func TestIdleRootOfADeletedFormerOwnerStaysWithItsMembers(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s2 s1 manual
+		0s calm
+		0s pause-writes a
+		20s cut s2 s1
+		7s off s2
+		40s fail-over s2
+		6s boot
+		30s delete-copy a s2
+	`)
+}
+
+func TestOwnerReturnsDuringATakeoverWithoutAMember(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s zfs-destroy a/m/n
+		0s off s1 s2
+		0s boot s2
+		16s take-over s2
+		0s boot s1
+	`)
+}
