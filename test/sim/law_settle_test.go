@@ -35,8 +35,8 @@ func (w *world) settle() {
 	if old := w.cluster.OldNode; old != "" && w.machine(old).node.old {
 		w.take(step{pause: 10 * time.Second, event: "upgrade", args: []string{old}})
 	}
-	if w.oracle.forked && w.cluster.Offsite { // design/0008-two-servers.md asks for that
-		w.take(step{pause: time.Minute, event: "restart", args: []string{"box"}})
+	if w.oracle.forked {
+		w.restartFollowersOfTheDiscardedLog()
 	}
 	var problems []*tarnv1.Problem
 	for begun := time.Now(); w.verdict == nil; w.wait(2 * time.Second) {
@@ -63,6 +63,16 @@ func (w *world) settle() {
 			w.checkCommand(p)
 		}
 		ran[p.GetCommand()] = true
+	}
+}
+
+// restartFollowersOfTheDiscardedLog does the step by hand that design/0008-two-servers.md asks for.
+func (w *world) restartFollowersOfTheDiscardedLog() {
+	w.wait(time.Minute)
+	for _, m := range w.hosts {
+		if record, _ := w.oracle.log.Host(m.host.id); m.host.offsite || record.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
+			w.take(step{event: "restart", args: []string{m.name}})
+		}
 	}
 }
 
