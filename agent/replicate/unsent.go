@@ -14,7 +14,7 @@ import (
 )
 
 // unsent reports whether a replica that is being deleted may have data that no other replica has, because it was active
-// in an earlier epoch and has not followed its successor. The datasets above such a member stay with it.
+// in another epoch and has not followed its successor. The datasets above such a member stay with it.
 func (s *state) unsent() bool {
 	switch {
 	case !s.a.GetKeepUnsent():
@@ -22,11 +22,18 @@ func (s *state) unsent() bool {
 	case s.orphanBelow:
 		return true
 	case s.f.marks.Role == inventory.RolePrimary:
-		return s.f.marks.Epoch < s.a.GetEpoch()
+		return s.f.marks.Epoch != s.a.GetEpoch() || s.hasAnotherOwner()
 	}
 	// A former owner is marked as a copy before it has reached its source.
 	last := s.lastUnreceived()
 	return strings.HasPrefix(last.Name, naming.DivergentPrefix) || last.GUID != 0 && s.mayEndAnEpoch(last)
+}
+
+// hasAnotherOwner reports whether the present epoch is known to be another replica's. After opposite takeovers, this
+// replica may have owned a voided one of the same number.
+func (s *state) hasAnotherOwner() bool {
+	lineage := s.a.GetLineage()
+	return len(lineage) > 0 && lineage[len(lineage)-1].GetOwnerReplicaId() != s.a.GetReplicaId()
 }
 
 // staysWithParent reports whether a member that is deleted with its tree lies in the divergent copy of its parent.
