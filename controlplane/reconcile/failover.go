@@ -57,7 +57,7 @@ func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 	}
 	owner, ok := r.view.Replica(s.owner())
 	switch {
-	case !ok || r.inDrainPause(s.fencing) && s.cancelledItself():
+	case !ok || r.inDrainPause(s.fencing) && s.cancelledItself() && !r.hasSaid(s.GetId(), lostTargetKey(s.fencing)):
 		return failoverChoice{}
 	case r.ownerPoolStaysLost(s):
 		return r.chooseAfterPoolLoss(s, owner)
@@ -194,28 +194,37 @@ func (r *round) superviseAutoFailover(s *shareFacts) {
 	if !f.GetAutomatic() || raftfsm.IsMember(s.Share) {
 		return
 	}
+	target, ok := r.view.Replica(f.GetTargetReplicaId())
+	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && (!ok || r.obs.Missed(target.GetHostId())) {
+		r.say(s, shareResource(s), lostTargetKey(f), "The automatic failover was cancelled: its target is lost, too. Another copy takes over if it can.")
+		r.proposeCancel(s, f.GetOpId())
+		return
+	}
 	if !f.GetSealed() { // later it would only be repeated, when more failovers than a project has messages push it out
 		r.say(s, shareResource(s), f.GetOpId(), r.lossOfOwner(s)+": the share fails over to replica "+f.GetTargetReplicaId()+
 			" by itself ("+f.GetConsent().GetReason()+").")
 	}
-	target, ok := r.view.Replica(f.GetTargetReplicaId())
-	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && (!ok || r.obs.Missed(target.GetHostId())) {
-		r.proposeCancel(s, f.GetOpId())
-	}
 }
+
+// lostTargetKey is the key of the message that a failover has lost its target. The next failover then needs no pause,
+// which is for one that a person has cancelled.
+func lostTargetKey(f *tarnv1.Fencing) string { return "lost-target-" + f.GetOpId() }
 
 // say adds a user message about a promotion, unless the resource already has one with this key.
 func (r *round) say(s *shareFacts, about resource, key, text string) {
 	about, text, first := r.onBehalf(s, about, text)
-	if !first {
-		return
+	if first && !r.hasSaid(about.id, key) {
+		r.batch.Messages = append(r.batch.Messages, r.message(s, about, actionPromote, detailUnknown, text, key))
 	}
-	for m := range r.view.MessagesAbout(about.id) {
+}
+
+func (r *round) hasSaid(resourceID, key string) bool {
+	for m := range r.view.MessagesAbout(resourceID) {
 		if m.GetRequestId() == key {
-			return
+			return true
 		}
 	}
-	r.batch.Messages = append(r.batch.Messages, r.message(s, about, actionPromote, detailUnknown, text, key))
+	return false
 }
 
 // FailoverBlocked returns why a share with tarn:auto_failover does not fail over although its owner is

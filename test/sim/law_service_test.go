@@ -63,7 +63,9 @@ type shareFacts struct {
 	former *machine
 	goneAt time.Time
 	heirs  []*machine
-	unkept []span // by promise
+	// goneInBoot is the former owner's last boot. In a later one, however short, it may have got a lease.
+	goneInBoot int
+	unkept     []span // by promise
 }
 
 func newService(w *world) service {
@@ -175,11 +177,11 @@ func (s *service) noteTerms(share *tarnv1.Share, f *shareFacts, served bool) {
 func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool) {
 	o := &s.w.oracle
 	owner := o.hostOf(o.ownerOf(share))
-	if f.former != nil && (!s.w.isGone(f.former) || served && owner != f.former) {
+	if f.former != nil && (!s.w.isGone(f.former) || f.former.boots != f.goneInBoot || served && owner != f.former) {
 		f.former, f.heirs = nil, nil
 	}
 	if f.former == nil && s.w.isGone(owner) {
-		f.former, f.goneAt = owner, time.Now()
+		f.former, f.goneAt, f.goneInBoot = owner, time.Now(), owner.boots
 		f.heirs = slices.DeleteFunc(o.copiesOf(share), func(m *machine) bool { return time.Since(f.inSyncAt[m]) > 2*tick })
 	}
 	for _, m := range o.copiesOf(share) {

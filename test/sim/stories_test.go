@@ -170,3 +170,30 @@ func TestDeletedOwnerOfAVoidedEpochKeepsItsWrites(t *testing.T) {
 		90s delete-copy a s2
 	`)
 }
+
+func TestDeletedOwnerOfAVoidedEpochThatWasOff(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+		0s share a s2 dr manual
+		0s copy a s1
+		0s calm
+		5s off s2
+		1s take-over s1
+		10s off s1
+		0s boot s2
+		1s take-over s2
+		20s delete-copy a s1
+	`)
+}
+
+func TestFailoverThatLosesItsTargetTakesAnotherCopy(t *testing.T) {
+	for _, lost := range []string{"s2", "s3"} {
+		replay(t, 1, cluster{Shape: threeNodes, Hosts: 3}, `
+			0s share a s1 dr auto
+			0s copy a s2
+			0s copy a s3
+			0s calm
+			5s off s1
+			12s cut `+lost+` n1 n2 n3
+		`)
+	}
+}
