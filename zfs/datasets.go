@@ -288,6 +288,22 @@ func (h *Host) propertyLists() []string {
 	return []string{strings.Join(named[:3], ","), "all"}
 }
 
+// mountOptions are the properties that take effect by a remount (zfs_is_namespace_prop).
+var mountOptions = []string{"atime", "relatime", "devices", "exec", "setuid", PropReadOnly, "xattr", "nbmand"}
+
+// mountOptionsLast orders name=value arguments for OpenZFS before 2.1.13, which remounts only if the last one needs that.
+func mountOptionsLast(options []string) []string {
+	var others, last []string
+	for _, option := range options {
+		if name, _, _ := strings.Cut(option, "="); slices.Contains(mountOptions, name) {
+			last = append(last, option)
+		} else {
+			others = append(others, option)
+		}
+	}
+	return append(others, last...)
+}
+
 // Set sets local property values: in one transaction if the version supports that, otherwise one by
 // one: native properties first, and readonly=off last.
 func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
@@ -300,7 +316,7 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) (e
 		return err
 	}
 	if h.build.multiSet {
-		_, err := h.run(ctx, "set", name, append(append([]string{"set"}, options...), name)...)
+		_, err := h.run(ctx, "set", name, slices.Concat([]string{"set"}, mountOptionsLast(options), []string{name})...)
 		return h.ignoreRemountError(ctx, name, props, err)
 	}
 	if i := slices.Index(options, PropReadOnly+"=off"); i >= 0 {
