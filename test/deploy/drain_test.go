@@ -45,7 +45,7 @@ func drainedTree(s *site) {
 	}
 	snapshots := "zfs list -H -t snapshot -o name"
 	awaited := strings.Fields(s1.sh(snapshots + " | sed -n 's/.*mail@tarn/@tarn/p'"))
-	s1.refuses("tarn host drain s1 --dry-run --wait", "tank/users/cache below it has no copy")
+	s1.refuses("tarn host drain s1 --dry-run", "tank/users/cache below it has no copy")
 	s1.sh("tarn host drain s1")
 	s1.until("tarn host show s1 | grep 'tank/users/cache below it has no copy'")
 	s1.sh("zfs list -t snapshot | grep users@by-hand; zfs rename tank/users/cache tank/cache; tarn host drain s1 --wait --timeout 110s; ! zfs list tank/users")

@@ -208,7 +208,7 @@ func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
 	return hostView.printOne(a, a.stdout, h)
 }
 
-// printPlan prints the result of a dry run. With --wait it fails as the command would, if the drain needs an operator.
+// printPlan prints the result of a dry run. It fails if the drain would need an operator.
 func (c *hostDrain) printPlan(a *app, h *tarnv1.Host) error {
 	if err := hostView.printOne(a, a.stdout, h); err != nil {
 		return err
@@ -219,7 +219,7 @@ func (c *hostDrain) printPlan(a *app, h *tarnv1.Host) error {
 			return err
 		}
 	}
-	if c.Wait && (len(h.GetDrainObstacles()) > 0 || slices.ContainsFunc(h.GetDrainMoves(), isBlocked)) {
+	if len(h.GetDrainObstacles()) > 0 || slices.ContainsFunc(h.GetDrainMoves(), isBlocked) {
 		return fail(exitUnavailable, "the drain of %s would not end without an operator", h.GetName()).next("do what the plan says; then repeat the command")
 	}
 	return nil
@@ -256,17 +256,16 @@ type hostRemove struct {
 }
 
 // warnOfForgotten warns if the host has orphans or divergent copies. They may be the only copies of their data, and tarn
-// stops listing them once the host is removed.
-func (a *app) warnOfForgotten(ctx context.Context, id, name string) (warned bool, _ error) {
+// stops listing them once the host is removed. It returns their number.
+func (a *app) warnOfForgotten(ctx context.Context, id, name string) (n int, _ error) {
 	orphans, err := a.api.Replicas.ListUnknownReplicas(ctx, &tarnv1.ListUnknownReplicasRequest{})
 	if err != nil {
-		return false, err
+		return 0, err
 	}
 	copies, err := a.api.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 	if err != nil {
-		return false, err
+		return 0, err
 	}
-	n := 0
 	for _, u := range orphans.GetUnknownReplicas() {
 		if u.GetHostId() == id {
 			n++
@@ -278,11 +277,11 @@ func (a *app) warnOfForgotten(ctx context.Context, id, name string) (warned bool
 		}
 	}
 	if n == 0 {
-		return false, nil
+		return 0, nil
 	}
 	fmt.Fprintf(a.stderr, "host %s keeps %s that may be nowhere else, in `tarn host orphans list` and `tarn replica divergent list --all` for as long as it is not removed\n",
 		name, command.Plural(n, "dataset"))
-	return true, nil
+	return n, nil
 }
 
 // remove removes a host without replicas. It attests only if the cluster asks for that, which an older one never does.
@@ -309,8 +308,8 @@ func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	alive := c.AttestHostIsDown && a.warnOfLiving(ctx, id)
-	warned, err := a.warnOfForgotten(ctx, id, c.Host)
-	if warned || alive && err == nil {
+	kept, err := a.warnOfForgotten(ctx, id, c.Host)
+	if kept > 0 || alive && err == nil {
 		err = a.Confirm(ctx, c.Yes, "This removes the host; what is on its disks stays there.")
 	}
 	if err != nil {

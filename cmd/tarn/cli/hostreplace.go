@@ -27,6 +27,9 @@ type hostReplace struct {
 	AttestHostIsDown bool          `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
 	DryRun           bool          `help:"Print where each replica would go, and change nothing."`
 	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
+
+	// planned is the number of the host's orphans and divergent copies that the plan has warned of.
+	planned int
 }
 
 // Run has the cluster move the old host's replicas to the new host, and then removes the old host. It
@@ -48,6 +51,9 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	case err == nil:
 		err = c.awaitReplaced(ctx, a, r, req)
 	}
+	if err == nil && !lost {
+		err = c.checkNothingKept(ctx, a, r.Old)
+	}
 	if err != nil {
 		return err
 	}
@@ -68,7 +74,7 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 	lost = preview.GetSilent() && len(preview.GetLostPools()) == 0
 	moves, err := c.plan(ctx, a, &tarnv1.ReplaceHostRequest{Id: old.GetId(), By: c.By, Force: lost, Reason: c.reason(), DryRun: true})
 	if err == nil {
-		_, err = a.warnOfForgotten(ctx, old.GetId(), old.GetName())
+		c.planned, err = a.warnOfForgotten(ctx, old.GetId(), old.GetName())
 	}
 	if err == nil {
 		err = a.Confirm(ctx, c.Yes || c.DryRun, "This makes the %s of %s anew, deletes the old ones, and removes %[2]s and any control-plane node on it.",
@@ -147,6 +153,33 @@ func (c *hostReplace) awaitReplaced(ctx context.Context, a *app, r workflow.Repl
 				next("do what the lines above say, and repeat the command; `tarn host enable %s` stops the replacement", name)
 		}
 		return drainProgress(h, total), err
+	})
+}
+
+// checkNothingKept refuses to remove a live host that keeps datasets, unless a terminal will ask or --yes has answered a
+// plan that warned of them.
+func (c *hostReplace) checkNothingKept(ctx context.Context, a *app, old *tarnv1.Host) error {
+	if a.WillAsk(c.Yes) {
+		return nil
+	}
+	if err := a.awaitReports(ctx, old); err != nil {
+		return err
+	}
+	kept, err := a.warnOfForgotten(ctx, old.GetId(), old.GetName())
+	if err != nil || kept == 0 || c.Yes && kept <= c.planned {
+		return err
+	}
+	return fail(exitRefused, "the replicas of %s have moved, and the host is not removed", old.GetName()).
+		next("save or purge those datasets; `tarn host replace %s --to %s --yes` removes the host all the same", old.GetName(), c.By)
+}
+
+// awaitReports waits for two reports of a host, so that the last one was made after it learned of its last deletion.
+func (a *app) awaitReports(ctx context.Context, old *tarnv1.Host) error {
+	seen := map[time.Time]bool{}
+	return a.await(ctx, waitFlags{Timeout: 2 * time.Minute}, "host "+old.GetName(), func(ctx context.Context) (progress, error) {
+		h, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: old.GetId()})
+		seen[h.GetLastReportAt().AsTime()] = true
+		return progress{done: len(seen) > 2 || h.GetState() == tarnv1.HostState_HOST_STATE_DOWN, text: "it lists the datasets that it keeps"}, err
 	})
 }
 
