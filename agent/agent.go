@@ -142,7 +142,7 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	a.lease.pledger.loadPledged(cfg.DataDir, former)
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
-		clients: &a.nfs.clients, offsite: a.offsite, saved: saved,
+		clients: &a.nfs.clients, offsite: a.offsite, saved: saved, nfsPorts: &nfsPorts{dial: cfg.Dial, assignments: a.workers.assignments},
 	}
 	factory, err := newWorkerFactory(cfg, a.storage, places, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
 	a.workers.factory, factory.offsite, a.turns = factory, a.offsite, &factory.turns

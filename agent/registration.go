@@ -58,6 +58,9 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	r.mirrored = r.mirrors.feature(ctx)
 	host.Capabilities[writableFeature] = r.mirrored
 	host.Capabilities[config.AdminCapability] = r.cfg.Admin.Listen
+	if address := r.cfg.NFSAddress(); address != "" {
+		host.Capabilities[config.NFSCapability] = address
+	}
 	if r.held.waits != nil {
 		host.HeldSettings = append(host.HeldSettings, r.held.waits)
 	}

@@ -32,6 +32,7 @@ type reporter struct {
 	reports   *reports
 	live      *liveness
 	clients   *connections
+	nfsPorts  *nfsPorts
 	offsite   *offsiteHost // nil unless the host is off-site
 	saved     *savedAssignments
 	leader    leadersReports
@@ -93,6 +94,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.HostId, req.SessionId = r.control.host, r.control.session
 	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
 	req.FenceFailure, req.SystemDisk = r.lease.fenceFailure(), sysdisk.Look(r.cfg.DataDir)
+	req.ClosedNfsAddresses = r.nfsPorts.closed()
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
 	r.lease.saved.markEnded(req.GetReplicas())
 	r.lease.saved.rules.holdBack(req.GetReplicas(), r.lease.workers.assignment)

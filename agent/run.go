@@ -127,7 +127,7 @@ func (a *Agent) work(ctx context.Context) error {
 	a.workers.begin(ctx)
 	group.Go(func() error {
 		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.dismissClients,
-			a.trees.run, a.offsite.run, a.workers.noteNames, a.saveAssignments, a.savePledged, a.serveLocalView)
+			a.trees.run, a.offsite.run, a.workers.noteNames, a.saveAssignments, a.savePledged, a.serveLocalView, a.reporter.nfsPorts.run)
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx); err != nil {

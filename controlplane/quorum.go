@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/consensus"
@@ -62,7 +63,15 @@ func (q *quorum) Node() (*tarnv1.ControlNode, error) {
 	}
 	return &tarnv1.ControlNode{
 		Id: q.consensus.ID(), Name: q.cfg.Name, Now: timestamppb.Now(), Members: consensus.Messages(servers), WaitsFor: q.waitsFor(), Other: q.Other(),
+		Lease: q.cfg.Lease.times(),
 	}, nil
+}
+
+func (l LeaseConfig) times() *tarnv1.LeaseTimes {
+	return &tarnv1.LeaseTimes{
+		Duration: durationpb.New(l.Duration), Wait: durationpb.New(l.Wait), Renew: durationpb.New(l.Renew),
+		Margin: durationpb.New(l.Margin), Enforcement: durationpb.New(l.Enforcement), Drift: l.Drift,
+	}
 }
 
 // awaited returns the other server if it was declared off and has no vote again yet, or else nil.

@@ -324,7 +324,7 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 			peer := &tarnv1.Peer{ReplicaId: p.GetId(), HostId: p.GetHostId()}
 			if owner && p.GetShareId() == r.GetShareId() {
 				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), extraspec.Keep(f.share, p), p.GetHeadGuid()
-				peer.Inherits = f.inherits(p)
+				peer.Inherits, peer.NfsAddress = f.inherits(p), f.nfsAddress(p)
 				if peer.MayRest, peer.Offsite = raftfsm.MayBeAway(p), raftfsm.IsOffsite(p); p.GetNoHistory() {
 					peer.HistorySince = p.GetCreatedAt()
 				}

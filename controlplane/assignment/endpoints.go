@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/internal/config"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -75,4 +76,13 @@ func (f *facts) memberService() *tarnv1.Endpoint {
 func withPrefixLength(address, prefix string) string {
 	_, bits, _ := strings.Cut(prefix, "/")
 	return address + "/" + bits
+}
+
+// nfsAddress returns Peer.nfs_address for a copy. The host's firewall does not apply to a service address or a share server.
+func (f *facts) nfsAddress(r *tarnv1.Replica) string {
+	if raftfsm.MayBeAway(r) || raftfsm.IsMember(f.share) || f.share.GetServiceAddress() != nil || f.share.GetShareNetworkId() != "" {
+		return ""
+	}
+	h, _ := f.host(r.GetHostId())
+	return h.GetCapabilities()[config.NFSCapability]
 }

@@ -32,6 +32,7 @@ func (t *tally) checkMachines() {
 	for h := range t.View.Hosts() {
 		t.checkHost(h)
 	}
+	t.checkNFSPorts()
 }
 
 func (t *tally) checkHost(h *tarnv1.Host) {

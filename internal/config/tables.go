@@ -59,6 +59,9 @@ type Admin struct {
 // of Prometheus' targets.
 const AdminCapability = "admin_listen"
 
+// NFSCapability is the capability under which an agent registers the host:port of its NFS server, if it knows that.
+const NFSCapability = "nfs_address"
+
 // Log configures a daemon's logging.
 type Log struct {
 	// Level is debug, info (default), warn or error.

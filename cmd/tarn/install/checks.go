@@ -69,11 +69,26 @@ func (s Server) Check(ctx context.Context) []Finding {
 	if len(s.Join) > 0 {
 		all = append(all, CheckNodes(ctx, s.Join)...)
 	}
+	all = append(all, CheckFirewall(ctx, s.ports())...)
 	takes2049 := len(s.Pools) > 0 && s.NFS == "ganesha" && !(s.Writable && IdleGanesha(ctx, agent.ExportConfig{})) // setup stops an idle one
 	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, "2049": takes2049} {
 		if needed && !Exists(BegunFile) && dial(ctx, "localhost:"+port) == nil {
 			all = append(all, Wrong("port", "stop what `ss -ltnp sport = "+port+"` names", "%s is in use", port))
 		}
+	}
+	return all
+}
+
+// ports returns the TCP ports that other machines connect to.
+func (s Server) ports() (all []string) {
+	if s.Node {
+		all = append(all, "7400")
+	}
+	if len(s.Pools) > 0 {
+		all = append(all, "7410")
+	}
+	if len(s.Pools) > 0 && s.NFS != "none" {
+		all = append(all, nfsPort)
 	}
 	return all
 }
@@ -105,6 +120,9 @@ func CheckAddress(host string) Finding {
 	own, _ := net.InterfaceAddrs() // after an error no address matches
 	if !slices.ContainsFunc(own, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && slices.ContainsFunc(ips, n.IP.Equal) }) {
 		return Wrong("address", fix, "%s is no address of this machine", host).note()
+	}
+	if isTemporary(ips[0]) {
+		return Wrong("address", fix, "%s is a temporary address, which ends within days or at a boot", host).note()
 	}
 	if ips[0].IsLoopback() {
 		return Wrong("address", fix, "other machines cannot reach %s", host).note()

@@ -1,14 +1,19 @@
 package install
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent"
 	"tarn/controlplane"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 func invitation() Invitation {
@@ -96,5 +101,44 @@ func TestFirewallsThatDropForwardedPackets(t *testing.T) {
 		if got := dropsForwarded(rules); got != want {
 			t.Errorf("%q: %v", rules, got)
 		}
+	}
+}
+
+func TestPortsThatAFirewallDoesNotName(t *testing.T) {
+	for rules, want := range map[string]string{
+		"Status: active\n22/tcp ALLOW Anywhere\n17400/tcp ALLOW Anywhere": "7400 7410 2049",
+		"Status: active\n2049,7400/tcp ALLOW Anywhere":                    "7410",
+		"  services: nfs ssh\n  ports: 7400/tcp 7410/tcp":                 "",
+	} {
+		if got := strings.Join(unnamedPorts(rules, []string{"7400", "7410", "2049"}), " "); got != want {
+			t.Errorf("%q: %q, want %q", rules, got, want)
+		}
+	}
+}
+
+func TestTemporaryAddresses(t *testing.T) {
+	const table = "20010db8000000000000000000000002 02 40 00 00     eth0\n20010db80000000012345678abcdef01 02 40 00 01     eth0\n"
+	for address, want := range map[string]bool{"2001:db8::2": false, "2001:db8::1234:5678:abcd:ef01": true, "192.0.2.1": false} {
+		if got := listedAsTemporary(table, net.ParseIP(address)); got != want {
+			t.Errorf("%s: %v", address, got)
+		}
+	}
+}
+
+func TestJoiningMachineTakesTheLeaseTimesOfTheCluster(t *testing.T) {
+	want := controlplane.LeaseConfig{
+		Duration: 6 * time.Second, Wait: 90 * time.Second, Renew: time.Second, Margin: 3 * time.Second, Enforcement: 2 * time.Second, Drift: 0.02,
+	}
+	s := Server{Name: "s2", Zone: "z", Address: "192.0.2.2", Node: true, Lease: &tarnv1.LeaseTimes{
+		Duration: durationpb.New(want.Duration), Wait: durationpb.New(want.Wait), Renew: durationpb.New(want.Renew),
+		Margin: durationpb.New(want.Margin), Enforcement: durationpb.New(want.Enforcement), Drift: want.Drift,
+	}}
+	if node, err := controlplane.LoadConfig(written(t, s.NodeConfig())); err != nil || node.Defaults().Lease != want {
+		t.Errorf("%v:\n%s", err, s.NodeConfig())
+	}
+	text, _ := s.AgentConfig(t.Context())
+	cfg, err := agent.LoadConfig(written(t, text+"[[pool]]\nname = \"tank\"\n"))
+	if got := cfg.Defaults().Lease; err != nil || got.Duration != want.Duration || got.Renew != want.Renew || got.Margin != want.Margin {
+		t.Errorf("%v:\n%s", err, text)
 	}
 }

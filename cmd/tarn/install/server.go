@@ -15,6 +15,8 @@ import (
 	"syscall"
 
 	"github.com/BurntSushi/toml"
+
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // Server describes how a machine is to be set up.
@@ -37,6 +39,8 @@ type Server struct {
 	Writable bool
 	// Offsite is true if the machine only keeps copies. It then has no address, node or NFS server.
 	Offsite bool
+	// Lease has the times of the cluster that the machine joins. If it is nil, the machine gets those of a new one.
+	Lease *tarnv1.LeaseTimes
 }
 
 // NodeAddress returns the address of the machine's control-plane node.
@@ -59,9 +63,6 @@ func List(texts []string) string {
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
-// leaseTable makes leases outlast an election, and a restart of both daemons.
-const leaseTable = "\n[lease]\nduration = \"20s\"\n"
-
 // NodeConfig returns the content of NodeFile.
 func (s Server) NodeConfig() string {
 	cluster := "bootstrap_expect = 1"
@@ -71,7 +72,7 @@ func (s Server) NodeConfig() string {
 	if len(s.DNSNames) > 0 {
 		cluster += "\ndns_names = " + List(s.DNSNames)
 	}
-	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%swait = \"25s\"\n", s.Name, NodeDir, s.NodeAddress(), cluster, leaseTable)
+	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%s", s.Name, NodeDir, s.NodeAddress(), cluster, nodeLeases(s.Lease))
 }
 
 // AgentConfig returns the content of AgentFile.
@@ -92,7 +93,7 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	if s.Writable {
 		text += WritableTable(s.Address)
 	}
-	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = " + strconv.FormatBool(!s.Offsite) + "\n", nil
+	return text + agentLeases(s.Lease) + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = " + strconv.FormatBool(!s.Offsite) + "\n", nil
 }
 
 // PoolTable returns the [[pool]] table of AgentFile for one pool.
@@ -131,37 +132,6 @@ func FindNFS() string {
 		return "ganesha"
 	}
 	return "kernel"
-}
-
-// FindAddress returns the local address from which this machine reaches one of the nodes. Failing
-// that, it returns the address of the default route's interface, or the machine's only global address,
-// or "". It sends no packet to the nodes.
-func FindAddress(ctx context.Context, nodes []string) string {
-	for _, node := range nodes {
-		if conn, err := new(net.Dialer).DialContext(ctx, "udp", node); err == nil {
-			host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-			_ = conn.Close()
-			return host
-		}
-	}
-	routes, _ := os.ReadFile("/proc/net/route") // without it there is no default route
-	interfaces, _ := net.Interfaces()
-	var all []string
-	for _, i := range interfaces {
-		addresses, _ := i.Addrs()
-		for _, a := range addresses {
-			if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() && i.Flags&net.FlagUp != 0 {
-				if strings.Contains(string(routes), "\n"+i.Name+"\t00000000\t") {
-					return n.IP.String()
-				}
-				all = append(all, n.IP.String())
-			}
-		}
-	}
-	if len(all) != 1 {
-		return ""
-	}
-	return all[0]
 }
 
 // SetKey sets a top-level key of a TOML file to value, which is in TOML syntax. An empty value removes

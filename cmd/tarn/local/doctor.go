@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -66,6 +67,7 @@ func examine(ctx context.Context) []install.Finding {
 	e := &examination{found: []install.Finding{install.CheckClock()}}
 	e.checkLocalNode(ctx)
 	e.checkLocalAgent(ctx)
+	e.add(install.CheckFirewall(ctx, e.ports)...)
 	if e.material != nil {
 		e.checkCluster(ctx)
 	}
@@ -90,6 +92,8 @@ type examination struct {
 	// configurations, and material is the certificate and key of one daemon.
 	ids, nodes []string
 	material   *identity.Material
+	// ports are those that other machines connect to.
+	ports []string
 }
 
 func (e *examination) add(found ...install.Finding) {
@@ -121,6 +125,7 @@ func (e *examination) checkLocalNode(ctx context.Context) {
 	if cfg = cfg.Defaults(); e.configLoaded(install.NodeFile, err) {
 		e.add(append(install.CheckNode(cfg), install.CheckReady(ctx, install.NodeUnit, cfg.Admin.Listen))...)
 		e.addDaemon(cfg.PKIDir, append([]string{cfg.Advertise}, cfg.Join...)...)
+		e.addPort(cfg.Advertise)
 	}
 }
 
@@ -133,7 +138,16 @@ func (e *examination) checkLocalAgent(ctx context.Context) {
 		if e.addDaemon(cfg.PKIDir, cfg.Join...); cfg.Offsite.Enabled {
 			e.ids = nil // the nodes need not reach it
 			e.add(checkContact(cfg))
+		} else {
+			e.addPort(cfg.Advertise)
+			e.addPort(cfg.NFSAddress())
 		}
+	}
+}
+
+func (e *examination) addPort(address string) {
+	if _, port, err := net.SplitHostPort(address); err == nil {
+		e.ports = append(e.ports, port)
 	}
 }
 

@@ -38,11 +38,13 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 	all := []step{{"get certificates from " + strings.Join(s.Join, ", "), n.obtainCertificates}}
 	if n.foundsCluster() {
 		all[0].text = "make the authority of cluster " + n.cluster + ", and certificates"
+	} else {
+		all = append(all, step{"take the lease times of the cluster", n.takeLeaseTimes})
 	}
 	if s.Node {
 		all = append(all,
 			step{"make root an operator: " + install.ClientFile, n.grantAccess},
-			writeStep(install.NodeFile, s.NodeConfig()), n.startNode(),
+			step{"write " + install.NodeFile + "\n" + s.NodeConfig(), n.writeNodeConfig}, n.startNode(),
 			step{"start tarn-backup.timer", func(ctx context.Context) error { return install.Start(ctx, "tarn-backup.timer") }})
 	}
 	if len(s.Pools) > 0 {
@@ -56,7 +58,8 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 		if !s.Offsite {
 			all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS})
 		}
-		all = append(all, writeStep(install.AgentFile, text), step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
+		all = append(all, step{"write " + install.AgentFile + "\n" + text, n.writeAgentConfig},
+			step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
 	}
 	if n.foundsCluster() {
 		all = append(all, step{"make the share type " + DefaultShareType + ", and lift the quotas of the project default", n.createDefaults})
@@ -64,8 +67,31 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
 }
 
-func writeStep(file, text string) step {
-	return step{"write " + file + "\n" + text, func(context.Context) error { return install.Write(file, text, 0o644) }}
+// takeLeaseTimes asks a node for its times. A node before 0.8 names none.
+func (n *installation) takeLeaseTimes(ctx context.Context) error {
+	dir := install.AgentPKI
+	if n.server.Node {
+		dir = install.NodePKI
+	}
+	m, err := identity.LoadMaterial(dir)
+	if err != nil {
+		return err
+	}
+	node, err := askNode(ctx, m, n.server.Join, nil)
+	n.server.Lease = node.GetLease()
+	return err
+}
+
+func (n *installation) writeNodeConfig(context.Context) error {
+	return install.Write(install.NodeFile, n.server.NodeConfig(), 0o644)
+}
+
+func (n *installation) writeAgentConfig(ctx context.Context) error {
+	text, err := n.server.AgentConfig(ctx)
+	if err != nil {
+		return err
+	}
+	return install.Write(install.AgentFile, text, 0o644)
 }
 
 func recallReplicas(ctx context.Context) error {

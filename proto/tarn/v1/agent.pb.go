@@ -1449,7 +1449,9 @@ type Peer struct {
 	// In the owner's assignment: the peer is on an off-site host.
 	Offsite bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	// In the owner's assignment: the peer takes the owner's place, and is sent all snapshots.
-	Inherits      bool `protobuf:"varint,480,opt,name=inherits,proto3" json:"inherits,omitempty"`
+	Inherits bool `protobuf:"varint,480,opt,name=inherits,proto3" json:"inherits,omitempty"`
+	// In the owner's assignment: host:port at which clients would mount the share after a failover to the peer.
+	NfsAddress    string `protobuf:"bytes,530,opt,name=nfs_address,json=nfsAddress,proto3" json:"nfs_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1552,6 +1554,13 @@ func (x *Peer) GetInherits() bool {
 		return x.Inherits
 	}
 	return false
+}
+
+func (x *Peer) GetNfsAddress() string {
+	if x != nil {
+		return x.NfsAddress
+	}
+	return ""
 }
 
 // CloneSource locates the snapshot from which a new share is created, on a pool of the same
@@ -2019,10 +2028,12 @@ type ReportRequest struct {
 	// From an off-site host.
 	OverdueBackup *OverdueBackup `protobuf:"bytes,450,opt,name=overdue_backup,json=overdueBackup,proto3" json:"overdue_backup,omitempty"`
 	// The dead-man's last failure, while it lasts and for a day afterwards.
-	FenceFailure  *FenceFailure `protobuf:"bytes,480,opt,name=fence_failure,json=fenceFailure,proto3" json:"fence_failure,omitempty"`
-	SystemDisk    *DiskTrouble  `protobuf:"bytes,481,opt,name=system_disk,json=systemDisk,proto3" json:"system_disk,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FenceFailure *FenceFailure `protobuf:"bytes,480,opt,name=fence_failure,json=fenceFailure,proto3" json:"fence_failure,omitempty"`
+	SystemDisk   *DiskTrouble  `protobuf:"bytes,481,opt,name=system_disk,json=systemDisk,proto3" json:"system_disk,omitempty"`
+	// The values of Peer.nfs_address to which this host cannot connect, although an access rule admits it.
+	ClosedNfsAddresses []string `protobuf:"bytes,530,rep,name=closed_nfs_addresses,json=closedNfsAddresses,proto3" json:"closed_nfs_addresses,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ReportRequest) Reset() {
@@ -2233,6 +2244,13 @@ func (x *ReportRequest) GetFenceFailure() *FenceFailure {
 func (x *ReportRequest) GetSystemDisk() *DiskTrouble {
 	if x != nil {
 		return x.SystemDisk
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetClosedNfsAddresses() []string {
+	if x != nil {
+		return x.ClosedNfsAddresses
 	}
 	return nil
 }
@@ -4161,7 +4179,8 @@ type ListedSnapshot struct {
 	TakenAt int64 `protobuf:"varint,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
 	// The age up to which retention keeps it; 4294967295 for ever. 0 if it stays only as a recent snapshot or a base.
 	KeepSeconds uint32 `protobuf:"varint,4,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"`
-	// For a periodic state: the distance of the densest rule that keeps it. 0 if no other state can stand in for it.
+	// For a periodic state, or another tool's snapshot that only rules keep: the distance of the densest rule that keeps it.
+	// 0 if no other state can stand in for it.
 	SlotSeconds   uint32 `protobuf:"varint,5,opt,name=slot_seconds,json=slotSeconds,proto3" json:"slot_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6073,7 +6092,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xe5\x02\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x87\x03\n" +
 	"\x04Peer\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
@@ -6085,7 +6104,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\aaddress\x18\xd4\x02 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bmay_rest\x18\x90\x03 \x01(\bR\amayRest\x12\x19\n" +
 	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\x12\x1b\n" +
-	"\binherits\x18\xe0\x03 \x01(\bR\binherits\"\x82\x01\n" +
+	"\binherits\x18\xe0\x03 \x01(\bR\binherits\x12 \n" +
+	"\vnfs_address\x18\x92\x04 \x01(\tR\n" +
+	"nfsAddress\"\x82\x01\n" +
 	"\vCloneSource\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +
@@ -6120,7 +6141,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xe8\t\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\x9b\n" +
+	"\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -6151,7 +6173,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0eoverdue_backup\x18\xc2\x03 \x01(\v2\x16.tarn.v1.OverdueBackupR\roverdueBackup\x12;\n" +
 	"\rfence_failure\x18\xe0\x03 \x01(\v2\x15.tarn.v1.FenceFailureR\ffenceFailure\x126\n" +
 	"\vsystem_disk\x18\xe1\x03 \x01(\v2\x14.tarn.v1.DiskTroubleR\n" +
-	"systemDisk\"\x80\x01\n" +
+	"systemDisk\x121\n" +
+	"\x14closed_nfs_addresses\x18\x92\x04 \x03(\tR\x12closedNfsAddresses\"\x80\x01\n" +
 	"\fFenceFailure\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12*\n" +

@@ -3979,7 +3979,9 @@ type ControlNode struct {
 	// The other node of a cluster of two. Also set after a takeover.
 	Other *OtherNode `protobuf:"bytes,6,opt,name=other,proto3" json:"other,omitempty"`
 	// Addresses of those reach_ids to which the node could not connect.
-	Unreached     []string `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty"`
+	Unreached []string `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty"`
+	// Absent before 0.8.
+	Lease         *LeaseTimes `protobuf:"bytes,530,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4063,6 +4065,98 @@ func (x *ControlNode) GetUnreached() []string {
 	return nil
 }
 
+func (x *ControlNode) GetLease() *LeaseTimes {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+// LeaseTimes is the table [lease] of a node's configuration, with its defaults.
+type LeaseTimes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Duration      *durationpb.Duration   `protobuf:"bytes,1,opt,name=duration,proto3" json:"duration,omitempty"`
+	Wait          *durationpb.Duration   `protobuf:"bytes,2,opt,name=wait,proto3" json:"wait,omitempty"`
+	Renew         *durationpb.Duration   `protobuf:"bytes,3,opt,name=renew,proto3" json:"renew,omitempty"`
+	Margin        *durationpb.Duration   `protobuf:"bytes,4,opt,name=margin,proto3" json:"margin,omitempty"`
+	Enforcement   *durationpb.Duration   `protobuf:"bytes,5,opt,name=enforcement,proto3" json:"enforcement,omitempty"`
+	Drift         float64                `protobuf:"fixed64,6,opt,name=drift,proto3" json:"drift,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseTimes) Reset() {
+	*x = LeaseTimes{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseTimes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseTimes) ProtoMessage() {}
+
+func (x *LeaseTimes) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseTimes.ProtoReflect.Descriptor instead.
+func (*LeaseTimes) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *LeaseTimes) GetDuration() *durationpb.Duration {
+	if x != nil {
+		return x.Duration
+	}
+	return nil
+}
+
+func (x *LeaseTimes) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *LeaseTimes) GetRenew() *durationpb.Duration {
+	if x != nil {
+		return x.Renew
+	}
+	return nil
+}
+
+func (x *LeaseTimes) GetMargin() *durationpb.Duration {
+	if x != nil {
+		return x.Margin
+	}
+	return nil
+}
+
+func (x *LeaseTimes) GetEnforcement() *durationpb.Duration {
+	if x != nil {
+		return x.Enforcement
+	}
+	return nil
+}
+
+func (x *LeaseTimes) GetDrift() float64 {
+	if x != nil {
+		return x.Drift
+	}
+	return 0
+}
+
 // OtherNode describes the peer in a cluster of two control-plane nodes.
 type OtherNode struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -4086,7 +4180,7 @@ type OtherNode struct {
 
 func (x *OtherNode) Reset() {
 	*x = OtherNode{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[53]
+	mi := &file_tarn_v1_operator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +4192,7 @@ func (x *OtherNode) String() string {
 func (*OtherNode) ProtoMessage() {}
 
 func (x *OtherNode) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[53]
+	mi := &file_tarn_v1_operator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4205,7 @@ func (x *OtherNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OtherNode.ProtoReflect.Descriptor instead.
 func (*OtherNode) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OtherNode) GetId() string {
@@ -4182,7 +4276,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[54]
+	mi := &file_tarn_v1_operator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4194,7 +4288,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[54]
+	mi := &file_tarn_v1_operator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4207,7 +4301,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *TakeOverRequest) GetOff() []string {
@@ -4237,7 +4331,7 @@ type RenewEndedRequest struct {
 
 func (x *RenewEndedRequest) Reset() {
 	*x = RenewEndedRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[55]
+	mi := &file_tarn_v1_operator_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4343,7 @@ func (x *RenewEndedRequest) String() string {
 func (*RenewEndedRequest) ProtoMessage() {}
 
 func (x *RenewEndedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[55]
+	mi := &file_tarn_v1_operator_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4356,7 @@ func (x *RenewEndedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewEndedRequest.ProtoReflect.Descriptor instead.
 func (*RenewEndedRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RenewEndedRequest) GetCsr() []byte {
@@ -4619,7 +4713,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x06ca_key\x18\x06 \x01(\fB\x04\xe0\xe0\x18\x01R\x05caKey\x12,\n" +
 	"\x0fgossip_key_file\x18\a \x01(\fB\x04\xe0\xe0\x18\x01R\rgossipKeyFile\"-\n" +
 	"\x0eGetNodeRequest\x12\x1b\n" +
-	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\xf3\x01\n" +
+	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\x9f\x02\n" +
 	"\vControlNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12,\n" +
@@ -4627,7 +4721,16 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x13.tarn.v1.RaftServerR\amembers\x12\x1b\n" +
 	"\twaits_for\x18\x05 \x01(\tR\bwaitsFor\x12(\n" +
 	"\x05other\x18\x06 \x01(\v2\x12.tarn.v1.OtherNodeR\x05other\x12\x1c\n" +
-	"\tunreached\x18\a \x03(\tR\tunreached\"\x9a\x02\n" +
+	"\tunreached\x18\a \x03(\tR\tunreached\x12*\n" +
+	"\x05lease\x18\x92\x04 \x01(\v2\x13.tarn.v1.LeaseTimesR\x05lease\"\xa9\x02\n" +
+	"\n" +
+	"LeaseTimes\x125\n" +
+	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12-\n" +
+	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12/\n" +
+	"\x05renew\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05renew\x121\n" +
+	"\x06margin\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06margin\x12;\n" +
+	"\venforcement\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\venforcement\x12\x14\n" +
+	"\x05drift\x18\x06 \x01(\x01R\x05drift\"\x9a\x02\n" +
 	"\tOtherNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -4725,7 +4828,7 @@ func file_tarn_v1_operator_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_operator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_tarn_v1_operator_proto_goTypes = []any{
 	(FailoverObstacle)(0),                 // 0: tarn.v1.FailoverObstacle
 	(*ListHostsRequest)(nil),              // 1: tarn.v1.ListHostsRequest
@@ -4781,193 +4884,200 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*JoinResponse)(nil),                  // 51: tarn.v1.JoinResponse
 	(*GetNodeRequest)(nil),                // 52: tarn.v1.GetNodeRequest
 	(*ControlNode)(nil),                   // 53: tarn.v1.ControlNode
-	(*OtherNode)(nil),                     // 54: tarn.v1.OtherNode
-	(*TakeOverRequest)(nil),               // 55: tarn.v1.TakeOverRequest
-	(*RenewEndedRequest)(nil),             // 56: tarn.v1.RenewEndedRequest
-	nil,                                   // 57: tarn.v1.FailOverHostResponse.RefusalsEntry
-	(Consistency)(0),                      // 58: tarn.v1.Consistency
-	(HostState)(0),                        // 59: tarn.v1.HostState
-	(*Host)(nil),                          // 60: tarn.v1.Host
-	(*durationpb.Duration)(nil),           // 61: google.protobuf.Duration
-	(MissingProof)(0),                     // 62: tarn.v1.MissingProof
-	(*SignOfLife)(nil),                    // 63: tarn.v1.SignOfLife
-	(*LossReport)(nil),                    // 64: tarn.v1.LossReport
-	(WaitReason)(0),                       // 65: tarn.v1.WaitReason
-	(*Pool)(nil),                          // 66: tarn.v1.Pool
-	(HostAdminState)(0),                   // 67: tarn.v1.HostAdminState
-	(*AvailabilityZone)(nil),              // 68: tarn.v1.AvailabilityZone
-	(*Problem)(nil),                       // 69: tarn.v1.Problem
-	(*ProblemCount)(nil),                  // 70: tarn.v1.ProblemCount
-	(*timestamppb.Timestamp)(nil),         // 71: google.protobuf.Timestamp
-	(*AuditRecord)(nil),                   // 72: tarn.v1.AuditRecord
-	(*AuditLink)(nil),                     // 73: tarn.v1.AuditLink
-	(*User)(nil),                          // 74: tarn.v1.User
-	(*OverdueBackup)(nil),                 // 75: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),                   // 76: tarn.v1.DiskTrouble
-	(*GossipKeyring)(nil),                 // 77: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 78: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 79: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 80: tarn.v1.GetRequest
-	(*MoveSharesRequest)(nil),             // 81: tarn.v1.MoveSharesRequest
-	(*ListZonesRequest)(nil),              // 82: tarn.v1.ListZonesRequest
-	(*MoveSharesResponse)(nil),            // 83: tarn.v1.MoveSharesResponse
-	(*Empty)(nil),                         // 84: tarn.v1.Empty
-	(*ListZonesResponse)(nil),             // 85: tarn.v1.ListZonesResponse
-	(*GossipKeys)(nil),                    // 86: tarn.v1.GossipKeys
+	(*LeaseTimes)(nil),                    // 54: tarn.v1.LeaseTimes
+	(*OtherNode)(nil),                     // 55: tarn.v1.OtherNode
+	(*TakeOverRequest)(nil),               // 56: tarn.v1.TakeOverRequest
+	(*RenewEndedRequest)(nil),             // 57: tarn.v1.RenewEndedRequest
+	nil,                                   // 58: tarn.v1.FailOverHostResponse.RefusalsEntry
+	(Consistency)(0),                      // 59: tarn.v1.Consistency
+	(HostState)(0),                        // 60: tarn.v1.HostState
+	(*Host)(nil),                          // 61: tarn.v1.Host
+	(*durationpb.Duration)(nil),           // 62: google.protobuf.Duration
+	(MissingProof)(0),                     // 63: tarn.v1.MissingProof
+	(*SignOfLife)(nil),                    // 64: tarn.v1.SignOfLife
+	(*LossReport)(nil),                    // 65: tarn.v1.LossReport
+	(WaitReason)(0),                       // 66: tarn.v1.WaitReason
+	(*Pool)(nil),                          // 67: tarn.v1.Pool
+	(HostAdminState)(0),                   // 68: tarn.v1.HostAdminState
+	(*AvailabilityZone)(nil),              // 69: tarn.v1.AvailabilityZone
+	(*Problem)(nil),                       // 70: tarn.v1.Problem
+	(*ProblemCount)(nil),                  // 71: tarn.v1.ProblemCount
+	(*timestamppb.Timestamp)(nil),         // 72: google.protobuf.Timestamp
+	(*AuditRecord)(nil),                   // 73: tarn.v1.AuditRecord
+	(*AuditLink)(nil),                     // 74: tarn.v1.AuditLink
+	(*User)(nil),                          // 75: tarn.v1.User
+	(*OverdueBackup)(nil),                 // 76: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),                   // 77: tarn.v1.DiskTrouble
+	(*GossipKeyring)(nil),                 // 78: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 79: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 80: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 81: tarn.v1.GetRequest
+	(*MoveSharesRequest)(nil),             // 82: tarn.v1.MoveSharesRequest
+	(*ListZonesRequest)(nil),              // 83: tarn.v1.ListZonesRequest
+	(*MoveSharesResponse)(nil),            // 84: tarn.v1.MoveSharesResponse
+	(*Empty)(nil),                         // 85: tarn.v1.Empty
+	(*ListZonesResponse)(nil),             // 86: tarn.v1.ListZonesResponse
+	(*GossipKeys)(nil),                    // 87: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
-	58,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
-	59,  // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
-	60,  // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
-	60,  // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
-	61,  // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
-	61,  // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
-	62,  // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
+	59,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
+	60,  // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
+	61,  // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
+	61,  // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
+	62,  // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
+	62,  // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
+	63,  // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
 	6,   // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
-	61,  // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
-	63,  // 9: tarn.v1.PreviewFailoverResponse.signs_of_life:type_name -> tarn.v1.SignOfLife
+	62,  // 8: tarn.v1.PreviewFailoverResponse.unheard_for:type_name -> google.protobuf.Duration
+	64,  // 9: tarn.v1.PreviewFailoverResponse.signs_of_life:type_name -> tarn.v1.SignOfLife
 	0,   // 10: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
-	61,  // 11: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	64,  // 12: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	65,  // 13: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
-	61,  // 14: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
+	62,  // 11: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	65,  // 12: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	66,  // 13: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
+	62,  // 14: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
 	8,   // 15: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
 	5,   // 16: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
 	8,   // 17: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
-	57,  // 18: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
-	58,  // 19: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	58,  // 18: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
+	59,  // 19: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
 	14,  // 20: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	66,  // 21: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	59,  // 22: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	67,  // 23: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	58,  // 24: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	68,  // 25: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	58,  // 26: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	67,  // 21: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	60,  // 22: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	68,  // 23: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	59,  // 24: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	69,  // 25: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	59,  // 26: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
 	19,  // 27: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	61,  // 28: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	69,  // 29: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
-	70,  // 30: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
-	61,  // 31: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	62,  // 28: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	70,  // 29: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	71,  // 30: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	62,  // 31: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
 	53,  // 32: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	61,  // 33: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	62,  // 33: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
 	19,  // 34: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	61,  // 35: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	71,  // 36: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	58,  // 37: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	72,  // 38: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	73,  // 39: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	61,  // 40: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	61,  // 41: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	61,  // 42: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
-	58,  // 43: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	62,  // 35: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	72,  // 36: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	59,  // 37: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	73,  // 38: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	74,  // 39: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	62,  // 40: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	62,  // 41: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	62,  // 42: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
+	59,  // 43: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
 	34,  // 44: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	71,  // 45: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	71,  // 46: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	74,  // 47: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	58,  // 48: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	74,  // 49: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	72,  // 45: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	72,  // 46: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	75,  // 47: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	59,  // 48: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	75,  // 49: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
 	19,  // 50: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
 	19,  // 51: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
 	19,  // 52: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	71,  // 53: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
-	75,  // 54: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	76,  // 55: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
-	77,  // 56: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	78,  // 57: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	79,  // 58: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	77,  // 59: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	71,  // 60: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	72,  // 53: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
+	76,  // 54: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	77,  // 55: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
+	78,  // 56: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	79,  // 57: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	80,  // 58: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	78,  // 59: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	72,  // 60: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
 	19,  // 61: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	54,  // 62: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	71,  // 63: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	63,  // 64: tarn.v1.OtherNode.sign_of_life:type_name -> tarn.v1.SignOfLife
-	80,  // 65: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,   // 66: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	80,  // 67: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,   // 68: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,   // 69: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,   // 70: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,   // 71: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	7,   // 72: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	81,  // 73: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	81,  // 74: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	81,  // 75: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
-	10,  // 76: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	80,  // 77: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11,  // 78: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
-	12,  // 79: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	15,  // 80: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	82,  // 81: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	17,  // 82: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	20,  // 83: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	22,  // 84: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	23,  // 85: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	24,  // 86: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	32,  // 87: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	80,  // 88: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	26,  // 89: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	28,  // 90: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	30,  // 91: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	39,  // 92: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	31,  // 93: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	35,  // 94: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	38,  // 95: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	41,  // 96: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	42,  // 97: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	44,  // 98: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	45,  // 99: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	46,  // 100: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	52,  // 101: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	55,  // 102: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	48,  // 103: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	49,  // 104: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	56,  // 105: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	60,  // 106: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 107: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	60,  // 108: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	60,  // 109: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	60,  // 110: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 111: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 112: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 113: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	83,  // 114: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	83,  // 115: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	83,  // 116: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	60,  // 117: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	84,  // 118: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	84,  // 119: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
-	13,  // 120: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	16,  // 121: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	85,  // 122: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	18,  // 123: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	21,  // 124: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 125: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 126: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	25,  // 127: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	33,  // 128: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	84,  // 129: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	27,  // 130: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	29,  // 131: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	37,  // 132: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	40,  // 133: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	37,  // 134: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	36,  // 135: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	74,  // 136: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	74,  // 137: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	43,  // 138: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	86,  // 139: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	86,  // 140: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	47,  // 141: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	53,  // 142: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	53,  // 143: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	51,  // 144: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	50,  // 145: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	50,  // 146: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	106, // [106:147] is the sub-list for method output_type
-	65,  // [65:106] is the sub-list for method input_type
-	65,  // [65:65] is the sub-list for extension type_name
-	65,  // [65:65] is the sub-list for extension extendee
-	0,   // [0:65] is the sub-list for field type_name
+	55,  // 62: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	54,  // 63: tarn.v1.ControlNode.lease:type_name -> tarn.v1.LeaseTimes
+	62,  // 64: tarn.v1.LeaseTimes.duration:type_name -> google.protobuf.Duration
+	62,  // 65: tarn.v1.LeaseTimes.wait:type_name -> google.protobuf.Duration
+	62,  // 66: tarn.v1.LeaseTimes.renew:type_name -> google.protobuf.Duration
+	62,  // 67: tarn.v1.LeaseTimes.margin:type_name -> google.protobuf.Duration
+	62,  // 68: tarn.v1.LeaseTimes.enforcement:type_name -> google.protobuf.Duration
+	72,  // 69: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	64,  // 70: tarn.v1.OtherNode.sign_of_life:type_name -> tarn.v1.SignOfLife
+	81,  // 71: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,   // 72: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	81,  // 73: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,   // 74: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,   // 75: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,   // 76: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,   // 77: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,   // 78: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	82,  // 79: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	82,  // 80: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	82,  // 81: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10,  // 82: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	81,  // 83: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 84: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
+	12,  // 85: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	15,  // 86: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	83,  // 87: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	17,  // 88: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	20,  // 89: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	22,  // 90: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	23,  // 91: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	24,  // 92: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	32,  // 93: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	81,  // 94: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	26,  // 95: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	28,  // 96: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	30,  // 97: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	39,  // 98: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	31,  // 99: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	35,  // 100: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	38,  // 101: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	41,  // 102: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	42,  // 103: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	44,  // 104: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	45,  // 105: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	46,  // 106: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	52,  // 107: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	56,  // 108: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	48,  // 109: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	49,  // 110: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	57,  // 111: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	61,  // 112: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 113: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	61,  // 114: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	61,  // 115: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	61,  // 116: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 117: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 118: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 119: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	84,  // 120: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	84,  // 121: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	84,  // 122: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	61,  // 123: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	85,  // 124: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	85,  // 125: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
+	13,  // 126: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	16,  // 127: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	86,  // 128: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	18,  // 129: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	21,  // 130: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 131: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 132: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	25,  // 133: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	33,  // 134: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	85,  // 135: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	27,  // 136: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	29,  // 137: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	37,  // 138: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	40,  // 139: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	37,  // 140: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	36,  // 141: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	75,  // 142: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	75,  // 143: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	43,  // 144: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	87,  // 145: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	87,  // 146: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	47,  // 147: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	53,  // 148: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	53,  // 149: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	51,  // 150: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	50,  // 151: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	50,  // 152: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	112, // [112:153] is the sub-list for method output_type
+	71,  // [71:112] is the sub-list for method input_type
+	71,  // [71:71] is the sub-list for extension type_name
+	71,  // [71:71] is the sub-list for extension extendee
+	0,   // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }
@@ -4987,7 +5097,7 @@ func file_tarn_v1_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_operator_proto_rawDesc), len(file_tarn_v1_operator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   57,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
