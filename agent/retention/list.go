@@ -68,22 +68,9 @@ func (in input) listRules(rules []*tarnv1.KeepRule, listed map[zfs.GUID]*tarnv1.
 		alone, rule := in.policy, keepRule{upTo: r.GetUpTo().AsDuration(), every: r.GetEvery().AsDuration()}
 		alone.rules = []keepRule{rule}
 		for guid := range alone.grid(snaps, in.now) {
-			keepFor(listed[guid], rule.upTo, in.slotOf(listed[guid], rule, rules), r.GetUntil())
+			keepFor(listed[guid], rule.upTo, rule.every, r.GetUntil())
 		}
 	}
-}
-
-// slotOf returns the slot in which another state can stand in for one that a rule keeps. A new copy believes its clock only
-// by degrees, and keeps old snapshots by all rules meanwhile. The tool that took them has long pruned them at the source.
-func (in input) slotOf(s *tarnv1.ListedSnapshot, rule keepRule, all []*tarnv1.KeepRule) time.Duration {
-	slot, age := rule.every, time.Since(time.Unix(s.GetTakenAt(), 0))
-	if s.GetName() == "" || age <= rule.upTo || in.now.Equal(NoAge) {
-		return slot
-	}
-	for _, other := range all {
-		slot = max(slot, other.GetEvery().AsDuration())
-	}
-	return slot
 }
 
 // keepFor adds one reason to keep s, which may be nil. The reason ends at an age, or at a time if until is set.
