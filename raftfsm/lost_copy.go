@@ -24,12 +24,19 @@ func (s *state) IsLostCopy(share *tarnv1.Share, r *tarnv1.Replica) bool {
 func (s *state) ruleWaitsFor(share *tarnv1.Share, rule *tarnv1.AccessRule, r *tarnv1.Replica) bool {
 	deleting := s.minVersion >= Version12 && r.GetStatus() == tarnv1.Status_STATUS_DELETING && r.GetRemovalCheck() == nil && !MayBeAway(r)
 	switch lost := s.IsLostCopy(share, r); {
-	case rule.GetDenied() && (lost || deleting):
+	case rule.GetDenied() && (lost || deleting || s.awaitsFirstExport(share, r)):
 		return copyServes(share, r)
 	case !lost:
 		return takesPartInAccess(r)
 	}
 	return writable(share) && rule.GetAccessLevel() == tarnv1.AccessLevel_ACCESS_LEVEL_RO && takesPartInAccess(r) // other copies take no writes
+}
+
+// awaitsFirstExport reports whether r is a readable copy in its first transfer. That may end after its host was cut off, and the copy
+// is then exported by the last rules that the host got.
+func (s *state) awaitsFirstExport(share *tarnv1.Share, r *tarnv1.Replica) bool {
+	return s.minVersion >= Version13 && readable(share) && r.GetStatus() == tarnv1.Status_STATUS_CREATING && !MayBeAway(r) &&
+		r.GetId() != share.GetFencing().GetOwnerReplicaId()
 }
 
 // copyServes reports whether a copy lets clients in, by the last assignment that it has confirmed.

@@ -48,7 +48,7 @@ const (
 	Version12 = 12
 	// Version13 keeps a service address reserved while a host that lost its share may still serve at it, and keeps
 	// the source of a recovery from being deleted. A member that a recovery finds gets its group's off-site settings, and
-	// an epoch that passes a foreign one has no base.
+	// an epoch that passes a foreign one has no base. A denial waits for a readable copy that is being created.
 	Version13 = 13
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version13

@@ -186,6 +186,8 @@ func (w *Worker) accessRevision() uint64 {
 	switch {
 	case w.s.f.ds != nil && w.s.kind() != "":
 		return w.s.a.GetExports().GetRevision()
+	case w.s.f.ds == nil && w.s.following() && !w.s.a.GetEstablished(): // its first export will have these rules, or later ones
+		return w.s.a.GetExports().GetRevision()
 	case w.s.f.ds == nil || e == nil:
 		return 0
 	case e.active:

@@ -26,7 +26,7 @@ func (s *state) unsent() bool {
 	}
 	// A former owner is marked as a copy before it has reached its source.
 	last := s.lastUnreceived()
-	return strings.HasPrefix(last.Name, naming.DivergentPrefix) || last.GUID != 0 && s.mayEndAnEpoch(last)
+	return strings.HasPrefix(last.Name, naming.DivergentPrefix) || last.GUID != 0 && s.mayBeUnsent(last)
 }
 
 // hasAnotherOwner reports whether the present epoch is known to be another replica's. After opposite takeovers, this
@@ -55,9 +55,9 @@ func (s *state) lastUnreceived() zfs.Version {
 	return zfs.Version{}
 }
 
-// mayEndAnEpoch reports whether the dataset may have made a snapshot from which no later epoch has gone on. The lineage need
-// not name this replica: a takeover or a restore can have voided its epoch.
-func (s *state) mayEndAnEpoch(last zfs.Version) bool {
+// mayBeUnsent reports whether a snapshot that the dataset has not received may be on no other replica. The base of an epoch
+// is on its owner. The lineage need not name this replica: a takeover or a restore can have voided its epoch.
+func (s *state) mayBeUnsent(last zfs.Version) bool {
 	lineage := s.a.GetLineage()
 	switch {
 	case len(lineage) == 0: // the whole share was deleted

@@ -124,7 +124,7 @@ func storageFault(e *tarnv1.ReplicaError) bool {
 	return false
 }
 
-const keptUnsent = "A replica was deleted that had not followed the active one since it was active itself. " +
+const keptUnsent = "A replica was deleted that had not followed the active one since it was active or adopted. " +
 	"Its data are kept, since it may have writes that no other replica has: an operator can list them with `tarn host orphans list`."
 
 func deleteFailed(e *tarnv1.ReplicaError) string {

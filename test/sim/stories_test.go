@@ -197,3 +197,14 @@ func TestFailoverThatLosesItsTargetTakesAnotherCopy(t *testing.T) {
 		`)
 	}
 }
+
+func TestDenialWaitsForACopyThatIsCutOffInItsFirstTransfer(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, FirstCopy: 5 * time.Second}, `
+		0s share a s1 readable manual
+		0s allow a 10.0.0.0/24
+		0s copy a s2
+		1s cut s2 n1 n2 n3
+		0s deny 10.0.0.0/24
+		10s await
+	`)
+}
