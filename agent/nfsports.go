@@ -89,6 +89,7 @@ func clientsByAddress(all []*tarnv1.Assignment) map[string][]netip.Prefix {
 }
 
 // refusesClient reports whether this host is among the clients, and cannot connect. A firewall may rightly refuse any other.
+// A loopback address would be this host's own.
 func (p *nfsPorts) refusesClient(ctx context.Context, address string, clients []netip.Prefix) bool {
 	route, err := p.dial.Within(ctx, portTimeout, "udp", address) // it sends no packet
 	if err != nil {
@@ -96,7 +97,7 @@ func (p *nfsPorts) refusesClient(ctx context.Context, address string, clients []
 	}
 	own, _ := netip.ParseAddrPort(route.LocalAddr().String())
 	_ = route.Close()
-	if !slices.ContainsFunc(clients, func(c netip.Prefix) bool { return c.Contains(own.Addr().Unmap()) }) {
+	if own.Addr().IsLoopback() || !slices.ContainsFunc(clients, func(c netip.Prefix) bool { return c.Contains(own.Addr().Unmap()) }) {
 		return false
 	}
 	conn, err := p.dial.Within(ctx, portTimeout, "tcp", address)

@@ -159,12 +159,19 @@ func (s *replicas) withPurgeOrder(h *tarnv1.Host, c *tarnv1.DivergentCopy) *tarn
 func (s *replicas) unreportedHosts(v *raftfsm.View) []string {
 	var names []string
 	for h := range v.Hosts() {
-		if seen, ok := s.Soft.Host(h.GetId()); !ok || !seen.OrphansTold {
+		if seen, ok := s.Soft.Host(h.GetId()); !ok || !seen.OrphansTold || hasOutdatedOrphans(v, h, seen.OrphansAt) {
 			names = append(names, h.GetName())
 		}
 	}
 	slices.Sort(names)
 	return names
+}
+
+// hasOutdatedOrphans reports whether the assignments of a host that is being replaced have changed since it looked for orphans.
+// lookedAt is 0 for an agent that does not say when.
+func hasOutdatedOrphans(v *raftfsm.View, h *tarnv1.Host, lookedAt uint64) bool {
+	revision, _ := v.HostRevision(h.GetId())
+	return h.GetDrainTarget() != nil && !h.GetOffsite() && lookedAt != 0 && lookedAt < revision
 }
 
 func poolOf(dataset string) string {

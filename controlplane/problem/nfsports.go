@@ -28,7 +28,7 @@ func (t *tally) checkNFSPorts() {
 		}
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NFS_PORT_CLOSED, about: aboutHost(h), command: "tarn doctor"},
 			"host %s could not serve clients after a failover: %s cannot connect to its NFS server at %s. "+
-				"Run `tarn doctor` there, and open that port in its firewall.", h.GetName(), closedTo[address], address)
+				"Run `tarn doctor` there: a firewall may close that port, or the server may not run.", h.GetName(), closedTo[address], address)
 	}
 }
 

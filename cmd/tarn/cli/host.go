@@ -220,7 +220,11 @@ func (c *hostDrain) printPlan(a *app, h *tarnv1.Host) error {
 		}
 	}
 	if len(h.GetDrainObstacles()) > 0 || slices.ContainsFunc(h.GetDrainMoves(), isBlocked) {
-		return fail(exitUnavailable, "the drain of %s would not end without an operator", h.GetName()).next("do what the plan says; then repeat the command")
+		code := exitRefused
+		if c.Wait { // the command would time out
+			code = exitUnavailable
+		}
+		return fail(code, "the drain of %s would not end without an operator", h.GetName()).next("do what the plan says; then repeat the command")
 	}
 	return nil
 }

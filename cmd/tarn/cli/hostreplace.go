@@ -51,8 +51,9 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	case err == nil:
 		err = c.awaitReplaced(ctx, a, r, req)
 	}
-	if err == nil && !lost {
-		err = c.checkNothingKept(ctx, a, r.Old)
+	agreed := false
+	if err == nil && !req.GetForce() {
+		agreed, err = c.confirmKept(ctx, a, r.Old)
 	}
 	if err != nil {
 		return err
@@ -61,6 +62,7 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	removal := hostRemove{hostArg: hostArg{r.Old.GetName()}, YesFlag: c.YesFlag, AttestHostIsDown: c.AttestHostIsDown, Reason: c.reason()}
+	removal.Yes = c.Yes || agreed && !c.AttestHostIsDown
 	return removal.Run(ctx, a, api)
 }
 
@@ -156,30 +158,32 @@ func (c *hostReplace) awaitReplaced(ctx context.Context, a *app, r workflow.Repl
 	})
 }
 
-// checkNothingKept refuses to remove a live host that keeps datasets, unless a terminal will ask or --yes has answered a
-// plan that warned of them.
-func (c *hostReplace) checkNothingKept(ctx context.Context, a *app, old *tarnv1.Host) error {
-	if a.WillAsk(c.Yes) {
-		return nil
-	}
-	if err := a.awaitReports(ctx, old); err != nil {
-		return err
+// confirmKept asks before a live host is removed that keeps orphans or divergent copies. Without a terminal it needs
+// --yes, which counts only for those that the plan has warned of. It reports whether a person has agreed.
+func (c *hostReplace) confirmKept(ctx context.Context, a *app, old *tarnv1.Host) (agreed bool, _ error) {
+	if err := a.awaitOrphanList(ctx, old); err != nil {
+		return false, err
 	}
 	kept, err := a.warnOfForgotten(ctx, old.GetId(), old.GetName())
-	if err != nil || kept == 0 || c.Yes && kept <= c.planned {
-		return err
+	switch {
+	case err != nil || kept == 0 || c.Yes && kept <= c.planned:
+		return false, err
+	case a.WillAsk(c.Yes):
+		return true, a.Confirm(ctx, false, "The replicas have moved. This removes the host; those datasets stay on its disks.")
 	}
-	return fail(exitRefused, "the replicas of %s have moved, and the host is not removed", old.GetName()).
-		next("save or purge those datasets; `tarn host replace %s --to %s --yes` removes the host all the same", old.GetName(), c.By)
+	return false, fail(exitRefused, "the replicas have moved, but host %s is not removed while it keeps those datasets", old.GetName()).
+		next("save or purge them; `tarn host replace %s --to %s --yes` removes the host all the same", old.GetName(), c.By)
 }
 
-// awaitReports waits for two reports of a host, so that the last one was made after it learned of its last deletion.
-func (a *app) awaitReports(ctx context.Context, old *tarnv1.Host) error {
-	seen := map[time.Time]bool{}
-	return a.await(ctx, waitFlags{Timeout: 2 * time.Minute}, "host "+old.GetName(), func(ctx context.Context) (progress, error) {
+// awaitOrphanList waits until an emptied host has looked for orphans, or is down.
+func (a *app) awaitOrphanList(ctx context.Context, old *tarnv1.Host) error {
+	return a.await(ctx, waitFlags{Timeout: 15 * time.Minute}, "host "+old.GetName(), func(ctx context.Context) (progress, error) {
+		found, err := a.api.Replicas.ListUnknownReplicas(ctx, &tarnv1.ListUnknownReplicasRequest{})
+		if err != nil || !slices.Contains(found.GetSilentHosts(), old.GetName()) {
+			return progress{done: true}, err
+		}
 		h, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: old.GetId()})
-		seen[h.GetLastReportAt().AsTime()] = true
-		return progress{done: len(seen) > 2 || h.GetState() == tarnv1.HostState_HOST_STATE_DOWN, text: "it lists the datasets that it keeps"}, err
+		return progress{done: h.GetState() == tarnv1.HostState_HOST_STATE_DOWN, text: "it looks for datasets that it has kept"}, err
 	})
 }
 

@@ -44,6 +44,20 @@ func FindAddress(ctx context.Context, nodes []string) string {
 	return all[0]
 }
 
+// interfaceOf returns the name of the interface that has an IP address, or "".
+func interfaceOf(address string) string {
+	interfaces, _ := net.Interfaces() // after an error none has it
+	for _, i := range interfaces {
+		addresses, _ := i.Addrs()
+		for _, a := range addresses {
+			if n, ok := a.(*net.IPNet); ok && n.IP.Equal(net.ParseIP(address)) {
+				return i.Name
+			}
+		}
+	}
+	return ""
+}
+
 // preferPublic is IPV6_PREFER_SRC_PUBLIC of linux/in6.h.
 const preferPublic = 2
 

@@ -69,9 +69,9 @@ func (s Server) Check(ctx context.Context) []Finding {
 	if len(s.Join) > 0 {
 		all = append(all, CheckNodes(ctx, s.Join)...)
 	}
-	all = append(all, CheckFirewall(ctx, s.ports())...)
+	all = append(all, CheckFirewall(ctx, s.Address, s.ports())...)
 	takes2049 := len(s.Pools) > 0 && s.NFS == "ganesha" && !(s.Writable && IdleGanesha(ctx, agent.ExportConfig{})) // setup stops an idle one
-	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, "2049": takes2049} {
+	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, nfsPort: takes2049} {
 		if needed && !Exists(BegunFile) && dial(ctx, "localhost:"+port) == nil {
 			all = append(all, Wrong("port", "stop what `ss -ltnp sport = "+port+"` names", "%s is in use", port))
 		}

@@ -21,7 +21,7 @@ func agentLeases(times *tarnv1.LeaseTimes) string {
 		unusual("renew", times.GetRenew(), usual.Renew) + unusual("margin", times.GetMargin(), usual.Margin)
 }
 
-// nodeLeases returns that of a control-plane node.
+// nodeLeases returns the table [lease] of a control-plane node.
 func nodeLeases(times *tarnv1.LeaseTimes) string {
 	times, usual := cmp.Or(times, newClusterLeases), controlplane.Config{}.Defaults().Lease
 	text := agentLeases(times) + unusual("wait", times.GetWait(), usual.Wait) + unusual("enforcement", times.GetEnforcement(), usual.Enforcement)

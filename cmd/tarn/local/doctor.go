@@ -67,7 +67,7 @@ func examine(ctx context.Context) []install.Finding {
 	e := &examination{found: []install.Finding{install.CheckClock()}}
 	e.checkLocalNode(ctx)
 	e.checkLocalAgent(ctx)
-	e.add(install.CheckFirewall(ctx, e.ports)...)
+	e.add(install.CheckFirewall(ctx, e.address, e.ports)...)
 	if e.material != nil {
 		e.checkCluster(ctx)
 	}
@@ -92,8 +92,9 @@ type examination struct {
 	// configurations, and material is the certificate and key of one daemon.
 	ids, nodes []string
 	material   *identity.Material
-	// ports are those that other machines connect to.
-	ports []string
+	// address and ports are those that other machines connect to.
+	address string
+	ports   []string
 }
 
 func (e *examination) add(found ...install.Finding) {
@@ -146,8 +147,8 @@ func (e *examination) checkLocalAgent(ctx context.Context) {
 }
 
 func (e *examination) addPort(address string) {
-	if _, port, err := net.SplitHostPort(address); err == nil {
-		e.ports = append(e.ports, port)
+	if host, port, err := net.SplitHostPort(address); err == nil {
+		e.address, e.ports = cmp.Or(e.address, host), append(e.ports, port)
 	}
 }
 

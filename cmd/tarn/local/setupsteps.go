@@ -39,7 +39,7 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 	if n.foundsCluster() {
 		all[0].text = "make the authority of cluster " + n.cluster + ", and certificates"
 	} else {
-		all = append(all, step{"take the lease times of the cluster", n.takeLeaseTimes})
+		all = append(all, step{"take the lease times of the cluster, in place of those below", n.takeLeaseTimes})
 	}
 	if s.Node {
 		all = append(all,
