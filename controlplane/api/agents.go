@@ -105,7 +105,7 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 		return nil, err
 	}
 	if s.Quorum.Unsure() || s.State.View().Index() < req.GetMinIndex() {
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the state of this node may be old, ask another"))
+		return nil, mayBeOld()
 	}
 	news, err := s.awaitRevision(ctx, req)
 	if err != nil {
@@ -113,9 +113,16 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 	}
 	if !news {
 		_, known := s.State.View().Host(req.GetHostId())
+		if known && !s.Cluster.HearsLeader() { // the agent would stay with a node that is cut off, and miss a new epoch
+			return nil, mayBeOld()
+		}
 		return &tarnv1.AssignmentsResponse{Revision: req.GetAfterRevision(), Unchanged: true, UnknownHost: !known}, nil
 	}
 	return assignment.Answer(s.State.View(), req), nil
+}
+
+func mayBeOld() error {
+	return connect.NewError(connect.CodeUnavailable, errors.New("the state of this node may be old, ask another"))
 }
 
 // awaitRevision waits until the host's assignments are newer than req.AfterRevision. It returns false

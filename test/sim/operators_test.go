@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // failoverLimit is the tarn:auto_failover of the shares that have it.
@@ -68,7 +69,11 @@ func (w *world) deleteReplica(r *tarnv1.Replica) error {
 		return errUntrue
 	}
 	share, _ := w.oracle.log.Share(r.GetShareId())
-	force := !w.oracle.hostOf(r).on() && share.GetFencing().GetRecoveringFrom() != r.GetId()
+	isSource := share.GetFencing().GetRecoveringFrom() == r.GetId()
+	if isSource && w.oracle.log.CommandVersion() < raftfsm.Version13 { // such a cluster does not refuse it
+		return errUntrue
+	}
+	force := !w.oracle.hostOf(r).on() && !isSource
 	_, err := ask(w, w.api.Replicas.DeleteReplica, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: force})
 	return err
 }

@@ -208,3 +208,14 @@ func TestDenialWaitsForACopyThatIsCutOffInItsFirstTransfer(t *testing.T) {
 		10s await
 	`)
 }
+
+func TestAgentLeavesANodeThatIsCutOffFromTheOthers(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s calm
+		0s cut n1 n2 n3
+		10s promote a s2
+		100s await
+	`)
+}
