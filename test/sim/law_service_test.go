@@ -59,6 +59,8 @@ type shareFacts struct {
 	// replicating is by copy, and inSyncAt has when that last had lasted long enough.
 	replicating map[*machine]*span
 	inSyncAt    map[*machine]time.Time
+	// owner is the one with which they were in sync.
+	owner *machine
 	// former is the owner that is gone since goneAt, and heirs are the copies that were in sync then.
 	former *machine
 	goneAt time.Time
@@ -177,7 +179,11 @@ func (s *service) noteTerms(share *tarnv1.Share, f *shareFacts, served bool) {
 func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool) {
 	o := &s.w.oracle
 	owner := o.hostOf(o.ownerOf(share))
-	if f.former != nil && (!s.w.isGone(f.former) || f.former.boots != f.goneInBoot || served && owner != f.former) {
+	if f.owner != owner {
+		f.owner = owner
+		clear(f.inSyncAt)
+	}
+	if f.former != nil && (!s.w.isGone(f.former) || f.former.boots != f.goneInBoot || owner != f.former) {
 		f.former, f.heirs = nil, nil
 	}
 	if f.former == nil && s.w.isGone(owner) {
