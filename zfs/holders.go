@@ -62,8 +62,8 @@ func (u *Users) throttle(most time.Duration) {
 	}
 }
 
-// Of returns the users of the filesystem at mountpoint: processes, formatted like "pid 7 (comm)", and
-// mounts nested inside it. It fails only if ctx ends.
+// Of returns the users of the filesystem at mountpoint: processes, formatted like "pid 7 (comm)", mounts
+// nested inside it, and its mounts in other namespaces. It fails only if ctx ends.
 func (u *Users) Of(ctx context.Context, mountpoint string) ([]string, error) {
 	answers, _, err := u.looks.do(ctx, mountpoint)
 	if err != nil {
@@ -76,6 +76,11 @@ func (u *Users) scan(_ context.Context, mountpoints []string) ([][]string, []err
 	defer func() { u.ended = time.Now() }()
 	found := holders(mountpoints...)
 	table, _ := mounts.Current() // an unreadable table counts as empty
+	others := otherNamespaces()
+	for i, dir := range mountpoints {
+		m, _ := table.At(dir)
+		found[i] = append(found[i], namespaceHolders(table, others, m.Device)...)
+	}
 	for _, other := range table {
 		at := other.Dir
 		for i, m := range mountpoints {

@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"tarn/internal/mounts"
 )
 
 // Launcher runs zfs(8), zpool(8) and other privileged operations for a Host without privileges. The
@@ -96,7 +98,10 @@ func Unmount(dataset string) error {
 }
 
 // Holders implements Launcher.Holders in this process.
-func Holders(device string) []string { return deviceHolders(device) }
+func Holders(device string) []string {
+	own, _ := mounts.Current() // an unreadable table counts as empty
+	return append(deviceHolders(device), namespaceHolders(own, otherNamespaces(), device)...)
+}
 
 // begin starts cmd, either directly or through the Launcher.
 func (r *runner) begin(inv invocation, cmd *exec.Cmd) (*process, error) {

@@ -18,6 +18,7 @@ type Mount struct {
 	Root       string // the directory of the file system that is at Dir; not "/" for most bind mounts
 	Dir        string
 	Options    string // of this mount: "rw,nosuid,relatime"
+	Receives   bool   // mounts and unmounts of other mounts may propagate to it
 	Type       string
 	Source     string // for ZFS, the dataset
 	Super      string // the options of the file system
@@ -42,6 +43,7 @@ func Parse(text string) Table {
 		before, after, _ := strings.Cut(line, " - ")
 		var m Mount
 		split(before, &m.ID, &m.Parent, &m.Device, &m.Root, &m.Dir, &m.Options)
+		m.Receives = strings.Contains(before, " shared:") || strings.Contains(before, " master:")
 		split(after, &m.Type, &m.Source, &m.Super)
 		if m.Dir != "" && m.Type != "" {
 			m.Root, m.Dir, m.Source = Unescape(m.Root), Unescape(m.Dir), Unescape(m.Source)

@@ -19,7 +19,7 @@ not a line of it
 		"/hidden": "tmpfs", "/early": "tank/tarn/r6", "/": "/dev/sda1", "/hidden/e": "", "/tank/c/below": "", "/tank/cc": "", "/tan": "", "/nowhere": "",
 	} {
 		if got, ok := Parse(text).At(path); got.Source != want || ok != (want != "") {
-			t.Errorf("%s: %q %v, want %q", path, got, ok, want)
+			t.Errorf("%s: %q %v, want %q", path, got.Source, ok, want)
 		}
 	}
 }
