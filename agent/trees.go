@@ -118,9 +118,19 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if len(survey.GetContainers()) > 0 {
 		t.addProperties(ctx, in.Root, survey)
 	}
+	if report.GetWritable() && !in.Backup && group.GetPreparingOpId() == "" {
+		survey.HiddenFiles = t.hiddenFiles(ctx, group)
+	}
 	err = t.spare(ctx, group, uncopied) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
 	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
+}
+
+// hiddenFiles returns TreeSurvey.hidden_files. A search that fails names none, as with an older helper.
+func (t *trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment) string {
+	err := t.places.Do(ctx, place.CheckHidden, place.Place{Dataset: group.GetPool(), Tree: group.GetGroupId()})
+	found, _ := errors.AsType[place.Refusal](err)
+	return strings.ToValidUTF8(string(found), "?")
 }
 
 // tellUncopied gives the worker of a group's copy the stays of the members whose first transfer to its pool has not ended.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,7 +43,9 @@ func (h *Host) MountWithoutLinks(ctx context.Context, d Dataset) error {
 		return nil
 	}
 	dir, err := openWithoutLinks(d.Mountpoint)
-	if err != nil {
+	if errors.Is(err, unix.EDQUOT) || errors.Is(err, unix.ENOSPC) {
+		return &Error{Op: "mount", Object: name, Class: ErrNoSpace, Text: err.Error(), Next: "make room for its mountpoint in " + path.Dir(d.Mountpoint)}
+	} else if err != nil {
 		return &Error{Op: "mount", Object: name, Class: ErrInvalid, Text: err.Error(), Next: "make its mountpoint a directory, with no symbolic link on the way"}
 	}
 	if !h.isFuse() {

@@ -1,7 +1,6 @@
 package place
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,9 +136,7 @@ func (s *Store) mountable(ctx context.Context, r Record) ([]zfs.Dataset, error) 
 
 func (s *Store) mount(ctx context.Context, r Record) error {
 	above := s.enclosing(r.Place, r.mountpoint())
-	blocker := func(mounts []zfs.Mounted) string {
-		return cmp.Or(firstUnmounted(above, mounts), s.firstMounting(above))
-	}
+	blocker := func(mounts []zfs.Mounted) string { return firstUnmounted(above, mounts) }
 	if err := s.await(ctx, "mounted", blocker); err != nil {
 		return err
 	}
@@ -147,7 +144,7 @@ func (s *Store) mount(ctx context.Context, r Record) error {
 	if err != nil {
 		return err
 	}
-	if err := s.mountAhead(ctx, r, r.Nested || len(above) > 0, list); err != nil {
+	if err := s.mountBeneath(ctx, r, r.Nested || len(above) > 0, list); err != nil {
 		return err
 	}
 	return s.mountAutomatic(ctx, r, list[1:])
@@ -329,8 +326,6 @@ func (s *Store) clear(ctx context.Context, r Record) (err error) {
 func unmountDirectly(r Record) {
 	table, _ := mounts.Current()
 	if m, _ := table.At(r.mountpoint()); m.Type == "zfs" && m.Source == r.Dataset {
-		if unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) == nil && r.Nested { // zfs unmount reports a failure
-			removeMountpoint(m.Dir)
-		}
+		_ = unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW) // zfs unmount reports a failure
 	}
 }

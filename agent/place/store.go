@@ -10,8 +10,9 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
+
+	"golang.org/x/sync/singleflight"
 
 	"tarn/internal/loop"
 	"tarn/zfs"
@@ -101,7 +102,7 @@ type Store struct {
 	all        atomic.Pointer[contents] // replaced, never modified
 	turns      turns
 	departures departures
-	mounting   sync.Map // the names of the datasets in mountAhead
+	searches   singleflight.Group // for hidden files, by tree
 	// sources are the places of kind Source, by replica. They are kept apart, so that no check of the others accepts them.
 	sources atomic.Pointer[sources]
 }

@@ -35,6 +35,8 @@ const (
 	Leave Op = "leave"
 	// AwaitMounts waits until all members of Place.Tree are mounted.
 	AwaitMounts Op = "await"
+	// CheckHidden returns a Refusal that names a file which the mount of a member of Place.Tree hides.
+	CheckHidden Op = "hidden"
 	// Move renames a member that is not mounted to Place.Dataset.
 	Move Op = "move"
 	// Reunite moves the children of a member's divergent copy, Place.Dataset, back below the member.
@@ -63,6 +65,8 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.checkTree(p)
 	case op == AwaitMounts:
 		return s.awaitMounts(ctx, p)
+	case op == CheckHidden:
+		return s.checkHidden(ctx, p)
 	case op == Carry:
 		return s.carry(ctx, p.Replica, p.Dataset)
 	case op == Furnish:

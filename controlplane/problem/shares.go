@@ -84,6 +84,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	t.checkRulesAndSnapshots(s, r, report)
 	t.checkDurability(s, r, report)
 	t.checkOutvoted(s, r, report)
+	t.checkHidden(s, r, report)
 	if host, _ := t.View.Host(r.GetHostId()); raftfsm.IsBackup(s) && !raftfsm.IsMember(s) && !raftfsm.KeepsBackups(host) {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn host list", code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED}
 		t.addProblem(f, "%s is not updated: the agent of its host is too old for backups. Upgrade tarn there; `tarn host list` shows the versions.", t.replicaText(s, r))
@@ -121,6 +122,19 @@ func (t *tally) checkOutvoted(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1
 		advice = "Look into " + report.GetMountpoint() + "/outvoted on " + host.GetName() + ", and see `" + f.command + "`"
 	}
 	t.addProblem(f, "%s has %s: a heal has taken writes out of the share that no other replica may have. %s.", t.replicaText(s, r), display.Plural(int(n), "outvoted file"), advice)
+}
+
+// checkHidden adds a problem for a tree with files below the mountpoint of a member.
+func (t *tally) checkHidden(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
+	found := report.GetTree().GetHiddenFiles()
+	if found == "" {
+		return
+	}
+	if !t.Who.IsOperator() {
+		found = "Ask the operator."
+	}
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_FILES_HIDDEN, about: aboutReplica(s, r), command: "tarn replica show " + r.GetId()}
+	t.addProblem(f, "%s has files that no program sees. %s", t.replicaText(s, r), found)
 }
 
 // lastReport returns the last report about a replica, or nil if its host is silent or has restarted

@@ -10574,7 +10574,9 @@ type TreeSurvey struct {
 	// The topmost datasets that are left out on purpose; at most 50.
 	LeftOut []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// The number of all those.
-	LeftOutCount  int32 `protobuf:"varint,441,opt,name=left_out_count,json=leftOutCount,proto3" json:"left_out_count,omitempty"`
+	LeftOutCount int32 `protobuf:"varint,441,opt,name=left_out_count,json=leftOutCount,proto3" json:"left_out_count,omitempty"`
+	// Sentences that name a file which the mount of a member hides, and say how to reach it.
+	HiddenFiles   string `protobuf:"bytes,500,opt,name=hidden_files,json=hiddenFiles,proto3" json:"hidden_files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10705,6 +10707,13 @@ func (x *TreeSurvey) GetLeftOutCount() int32 {
 		return x.LeftOutCount
 	}
 	return 0
+}
+
+func (x *TreeSurvey) GetHiddenFiles() string {
+	if x != nil {
+		return x.HiddenFiles
+	}
+	return ""
 }
 
 // LeftOutDataset is a dataset of a tree that its copies do not get, with all below it.
@@ -13008,7 +13017,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe9\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x05\n" +
 	"\n" +
 	"TreeSurvey\x12*\n" +
 	"\x05found\x18\x01 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12:\n" +
@@ -13031,7 +13040,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vfits_backup\x18\xae\x03 \x01(\bR\n" +
 	"fitsBackup\x123\n" +
 	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x12%\n" +
-	"\x0eleft_out_count\x18\xb9\x03 \x01(\x05R\fleftOutCount\x1a:\n" +
+	"\x0eleft_out_count\x18\xb9\x03 \x01(\x05R\fleftOutCount\x12\"\n" +
+	"\fhidden_files\x18\xf4\x03 \x01(\tR\vhiddenFiles\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x01\n" +
