@@ -42,7 +42,8 @@ type trees struct {
 	created map[zfs.GUID]int64    // seconds since 1970
 	last    map[string]lastSurvey // by the replica of the group's share
 	walked  map[zfs.GUID]walk
-	missing map[string]time.Time // since when, by the replica of the member
+	hidden  map[string]hiddenSearch // by the replica of the group's share
+	missing map[string]time.Time    // since when, by the replica of the member
 	// recovering has the groups that were being recovered at their last visit, by replica.
 	recovering map[string]bool
 }
@@ -56,7 +57,7 @@ type lastSurvey struct {
 // run surveys until ctx ends.
 func (t *trees) run(ctx context.Context) error {
 	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, map[zfs.GUID]int64{}
-	t.walked, t.recovering = map[zfs.GUID]walk{}, map[string]bool{}
+	t.walked, t.recovering, t.hidden = map[zfs.GUID]walk{}, map[string]bool{}, map[string]hiddenSearch{}
 	for ticker := time.Tick(surveyEvery / 2); ; {
 		select {
 		case <-ctx.Done():
@@ -67,6 +68,7 @@ func (t *trees) run(ctx context.Context) error {
 		begun, all := time.Now(), t.workers.assignments()
 		maps.DeleteFunc(t.last, func(id string, _ lastSurvey) bool { return t.workers.assignment(id) == nil })
 		maps.DeleteFunc(t.missing, func(id string, _ time.Time) bool { return t.workers.assignment(id) == nil })
+		maps.DeleteFunc(t.hidden, func(id string, _ hiddenSearch) bool { return t.workers.assignment(id) == nil })
 		for _, as := range all {
 			if t.tellUncopied(as, all); as.GetTree() == nil {
 				continue
@@ -118,19 +120,12 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if len(survey.GetContainers()) > 0 {
 		t.addProperties(ctx, in.Root, survey)
 	}
-	if report.GetWritable() && !in.Backup && group.GetPreparingOpId() == "" {
-		survey.HiddenFiles = t.hiddenFiles(ctx, group)
+	if report.GetWritable() && !in.Backup {
+		survey.HiddenFiles = t.hiddenFiles(ctx, group, in)
 	}
 	err = t.spare(ctx, group, uncopied) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
 	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
-}
-
-// hiddenFiles returns TreeSurvey.hidden_files. A search that fails names none, as with an older helper.
-func (t *trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment) string {
-	err := t.places.Do(ctx, place.CheckHidden, place.Place{Dataset: group.GetPool(), Tree: group.GetGroupId()})
-	found, _ := errors.AsType[place.Refusal](err)
-	return strings.ToValidUTF8(string(found), "?")
 }
 
 // tellUncopied gives the worker of a group's copy the stays of the members whose first transfer to its pool has not ended.

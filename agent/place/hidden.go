@@ -17,17 +17,15 @@ import (
 // As with plain ZFS, the mountpoint of a member takes files while the member is not mounted. So it does from an NFS client
 // or a container that sees only the parent. The member's mount then hides them. zfs-fuse refuses such a mount.
 
-// A search reads at most searchWidth entries of a directory, and goes searchDepth directories deep.
-const (
-	searchWidth = 16
-	searchDepth = 4
-)
+// maxSearched limits the directories that a search reads below one mountpoint, and the entries that it reads of each.
+const maxSearched = 1000
 
 // checkHidden implements CheckHidden. A search can hang with its pool, so the caller does not wait for long.
 func (s *Store) checkHidden(ctx context.Context, p Place) error {
 	if s.cfg.NoPaths {
 		return nil
 	}
+	p.Replica = "" // its own mount counts, too
 	ctx, cancel := context.WithTimeout(ctx, waitTime)
 	defer cancel()
 	select {
@@ -52,12 +50,13 @@ func findHidden(members []Record) error {
 			continue
 		}
 		parent := table.ParentOf(m)
-		if parent.Type != "zfs" {
+		if parent.Type != "zfs" || parent.Device == m.Device { // a bind mount on itself hides nothing
 			continue
 		}
 		if file := hiddenBy(m, parent); file != "" {
-			return refusef("The mount of %s hides %q in %s. To move such files away, run `mount --bind %s /mnt` on that host, look into %q, and run `umount /mnt`.",
-				m.Source, path.Join(parent.Dir, file), parent.Source, display.ShellWord(parent.Dir), path.Join("/mnt", below(m, parent)))
+			return refusef("The mount of %s hides %q in %s. On that host, run `mkdir -p /run/hidden && mount --bind %s /run/hidden`, "+
+				"move the files out of %q, and run `umount /run/hidden`.",
+				m.Source, path.Join(parent.Dir, file), parent.Source, display.ShellWord(parent.Dir), path.Join("/run/hidden", below(m, parent)))
 		}
 	}
 	return nil
@@ -85,26 +84,32 @@ func hiddenBy(m, parent mounts.Mount) string {
 		return ""
 	}
 	defer top.Close() //nolint:errcheck // it was not written
-	return firstFile(top, below(m, parent), searchDepth)
+	return firstFile(top, below(m, parent))
 }
 
 // firstFile returns a file below dir, or "". Empty directories do not count: ZFS leaves them when it mounts a child
 // before its parent.
-func firstFile(top *os.Root, dir string, depth int) string {
-	f, err := top.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME, 0) // a new access time would have to be sent
-	if err != nil {
-		return ""
-	}
-	defer f.Close()                      //nolint:errcheck // it was not written
-	entries, _ := f.ReadDir(searchWidth) // an empty directory gives io.EOF
-	for _, e := range entries {
-		file := path.Join(dir, e.Name())
-		if e.IsDir() && depth > 0 {
-			file = firstFile(top, file, depth-1)
-		}
-		if file != "" {
-			return file
+func firstFile(top *os.Root, dir string) string {
+	dirs := []string{dir}
+	for i := 0; i < min(len(dirs), maxSearched); i++ {
+		for _, e := range entriesOf(top, dirs[i]) {
+			name := path.Join(dirs[i], e.Name())
+			if !e.IsDir() {
+				return name
+			}
+			dirs = append(dirs, name)
 		}
 	}
 	return ""
+}
+
+// entriesOf reads a directory without changing its access time, which would have to be sent.
+func entriesOf(top *os.Root, dir string) []os.DirEntry {
+	f, err := top.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME, 0)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()                      //nolint:errcheck // it was not written
+	entries, _ := f.ReadDir(maxSearched) // an empty directory gives io.EOF
+	return entries
 }

@@ -76,7 +76,7 @@ func TestKernelTreeLeaves(t *testing.T) {
 		must(t, s.Do(ctx, Mount, Place{Replica: fmt.Sprint(i)}))
 	}
 	checkHidden := func() error { return s.Do(ctx, CheckHidden, Place{Dataset: pool.Name, Tree: "t"}) }
-	must(t, checkHidden(), e.Sync(ctx, pool.Name))
+	must(t, unix.Mount(dir+"/a/busy", dir+"/a/busy", "", unix.MS_BIND, ""), checkHidden(), unix.Unmount(dir+"/a/busy", 0), e.Sync(ctx, pool.Name))
 	for _, name := range []string{"", "/a", "/b"} {
 		if d, err := e.Dataset(ctx, root+name); err != nil || d.Written > 0 {
 			t.Errorf("%s has changed by %d bytes through its members' mounts: %v", root+name, d.Written, err)

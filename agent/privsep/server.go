@@ -333,7 +333,7 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 		return a, true, zfs.Unmount(asked.Args[0])
 	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease, verbPlaceDo:
 		a, err = s.place(ctx, asked)
-		routine := asked.Verb == verbPlaceDo && len(asked.Args) == 6 && asked.Args[5] == string(place.Flush)
+		routine := asked.Verb == verbPlaceDo && len(asked.Args) == 6 && slices.Contains([]place.Op{place.Flush, place.CheckHidden}, place.Op(asked.Args[5]))
 		return a, asked.Verb != verbPlaceCheck && !routine, err
 	case verbTargetStart, verbTargetStop:
 		return a, true, s.target(ctx, asked)
