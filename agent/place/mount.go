@@ -178,7 +178,7 @@ func (s *Store) mountBeneath(ctx context.Context, r Record, nested bool, list []
 			d.Mounted = false
 		}
 	}
-	if !list[0].Mounted && !s.cfg.NoPaths {
+	if !list[0].Mounted && !s.cfg.NoPaths && !(nested && zfs.KernelModule()) { // reading the directory would change its parent
 		s.sweepBelow(r, nested)
 	}
 	return s.mountDataset(ctx, list[0], nested)
