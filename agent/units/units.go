@@ -158,7 +158,7 @@ func (t Targets) Kill(ctx context.Context, replica string) error {
 	return errors.Join(unlinked, stopped, err)
 }
 
-// runningBelow returns the services and scopes that run, and that stop with a unit by BindsTo= or PartOf=.
+// runningBelow returns the services, scopes and slices that run, and that stop with a unit by BindsTo= or PartOf=.
 func runningBelow(ctx context.Context, top string) (running []string, err error) {
 	for seen, next := []string{top}, []string{top}; len(next) > 0; {
 		out, err := systemctl(ctx, append([]string{"show", "--property=Id,ActiveState,BoundBy,ConsistsOf"}, next...)...)
@@ -168,7 +168,7 @@ func runningBelow(ctx context.Context, top string) (running []string, err error)
 		next = nil
 		for block := range strings.SplitSeq(out, "\n\n") {
 			p := parseProperties(block)
-			hasProcesses := strings.HasSuffix(p["Id"], ".service") || strings.HasSuffix(p["Id"], ".scope")
+			hasProcesses := slices.Contains([]string{".service", ".scope", ".slice"}, filepath.Ext(p["Id"]))
 			if hasProcesses && p["ActiveState"] != "inactive" && p["ActiveState"] != "failed" {
 				running = append(running, p["Id"])
 			}

@@ -14,8 +14,8 @@ func TestTargetsFollowTheirReplicas(t *testing.T) {
 	script := `#!/bin/sh
 shift; printf '%s\n' "$*" >>` + dir + `/calls
 case "$*" in
-show*target) printf '%s\n' Id=t.target ActiveState=active 'BoundBy=db.service "a\\x2db.service"' ;;
-show*db.service*) printf '%s\n' Id=db.service ActiveState=deactivating ConsistsOf=db.service '' 'Id=a\x2db.service' ActiveState=failed ;;
+show*target) printf '%s\n' Id=t.target ActiveState=active 'BoundBy=db.service app.slice "a\\x2db.service"' ;;
+show*db.service*) printf '%s\n' Id=db.service ActiveState=deactivating ConsistsOf=db.service '' Id=app.slice ActiveState=active '' 'Id=a\x2db.service' ActiveState=failed ;;
 esac`
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	targets, ctx := Targets{Dir: filepath.Join(dir, "links")}, t.Context()
@@ -29,7 +29,7 @@ esac`
 	const renamed, show = `tarn-share@\x2e.\x2fa\x20b.target`, "show --property=Id,ActiveState,BoundBy,ConsistsOf "
 	want := strings.Join([]string{
 		"start --no-block tarn-share@my-db.target", "is-active tarn-share@my-db.target", "stop tarn-share@my-db.target", "start --no-block " + renamed,
-		"stop --no-block " + renamed, show + renamed, show + `db.service a\x2db.service`, "kill --signal=KILL db.service", "",
+		"stop --no-block " + renamed, show + renamed, show + `db.service app.slice a\x2db.service`, "kill --signal=KILL db.service app.slice", "",
 	}, "\n")
 	if err != nil || string(calls) != want {
 		t.Errorf("%v; the calls are\n%s\nwant\n%s", err, calls, want)
