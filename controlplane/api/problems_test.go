@@ -68,6 +68,22 @@ func TestCommandsOfProblemsHaveNoNames(t *testing.T) {
 	}
 }
 
+func TestHiddenFilesAreAProblem(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	_, r := s.AddPromotableShare(s.Operator())
+	const found = `The mount of tank/t/a hides "/tank/t/a/log" in tank/t.`
+	s.Soft.Report(&tarnv1.ReportRequest{
+		HostId: r.GetHostId(), SessionId: "next", Sequence: 1,
+		Replicas: []*tarnv1.ReplicaReport{{ReplicaId: r.GetId(), Tree: &tarnv1.TreeSurvey{HiddenFiles: found}}},
+	}, time.Now().Add(aLongTest))
+	if !slices.ContainsFunc(s.problems(), func(p *tarnv1.Problem) bool {
+		return p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_FILES_HIDDEN && strings.Contains(p.GetText(), found)
+	}) {
+		t.Errorf("the file is not named among %v", s.problems())
+	}
+}
+
 func TestFailedFenceAndOutvotedFilesAreProblems(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
