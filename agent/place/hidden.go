@@ -25,14 +25,23 @@ func (s *Store) checkHidden(ctx context.Context, p Place) error {
 	if s.cfg.NoPaths {
 		return nil
 	}
+	if _, runs := s.searching.LoadOrStore(p.Dataset, true); runs {
+		return fmt.Errorf("an earlier search of %s has not ended: %w", p.Dataset, zfs.ErrBusy)
+	}
 	p.Replica = "" // its own mount counts, too
+	found := make(chan error, 1)
+	go func() {
+		err := findHidden(s.fellows(p))
+		s.searching.Delete(p.Dataset)
+		found <- err
+	}()
 	ctx, cancel := context.WithTimeout(ctx, waitTime)
 	defer cancel()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case result := <-s.searches.DoChan(p.Dataset+" "+p.Tree, func() (any, error) { return nil, findHidden(s.fellows(p)) }):
-		return result.Err
+	case err := <-found:
+		return err
 	}
 }
 

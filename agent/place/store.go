@@ -10,9 +10,8 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
-
-	"golang.org/x/sync/singleflight"
 
 	"tarn/internal/loop"
 	"tarn/zfs"
@@ -102,7 +101,7 @@ type Store struct {
 	all        atomic.Pointer[contents] // replaced, never modified
 	turns      turns
 	departures departures
-	searches   singleflight.Group // for hidden files, by tree
+	searching  sync.Map // the pools on which a search for hidden files runs
 	// sources are the places of kind Source, by replica. They are kept apart, so that no check of the others accepts them.
 	sources atomic.Pointer[sources]
 }
