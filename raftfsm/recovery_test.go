@@ -87,6 +87,19 @@ func TestLenderLeavesWithTheEndOfItsRecovery(t *testing.T) {
 	}
 }
 
+func TestOnlyALentSourceOfARecoveryIsDeletedWithoutForce(t *testing.T) {
+	n, begin := worldWithBox(t), recoveryOf(newShare("new", "dr").GetShare(), 1)
+	n.do(&raftv1.SetCommandVersion{Version: Version13})
+	n.do(begin)
+	n.refused(FailedPrecondition, "id", &raftv1.DeleteReplica{Id: begin.GetFromReplicaId()})
+
+	n, begin = worldWithBox(t), recoveryOf(newShare("new", "dr").GetShare(), 1)
+	begin.Found[0].Source.HostId, begin.Found[0].Source.Offsite = "h1", &tarnv1.Offsite{LentGuid: 5}
+	n.do(&raftv1.SetCommandVersion{Version: Version13})
+	n.do(begin)
+	n.do(&raftv1.DeleteReplica{Id: begin.GetFromReplicaId()})
+}
+
 func TestLocalCopyIsToldOfADeletedSnapshot(t *testing.T) {
 	n := worldWithBox(t)
 	n.snapshot("s", "once")

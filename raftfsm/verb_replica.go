@@ -222,7 +222,7 @@ func (tx *txn) checkReplicaDeletable(s *tarnv1.Share, r *tarnv1.Replica, force b
 		return refuseFor(cause.PromotionRunning, "id", "the replica is being promoted; wait or cancel the promotion first")
 	case f.GetOwnerReplicaId() == r.GetId() && tx.nextWritableOwner(s, r) == nil:
 		return refuseFor(cause.ActiveReplica, "id", "this is the last active replica; promote another one first, or delete the share")
-	case !force && tx.s.minVersion >= Version13 && f.GetRecoveringFrom() == r.GetId():
+	case !force && tx.s.minVersion >= Version13 && f.GetRecoveringFrom() == r.GetId() && !Lends(r): // a lent copy stays
 		return refuseFor(cause.WouldLoseData, "id", "the share is being recovered from this replica; wait for the recovery, or use force")
 	case !force && (Managing(r.GetStatus()) || Unmanaging(r.GetStatus())):
 		return refuseFor(cause.WouldLoseData, "status", "replica is %s; unmanage it instead: deleting it would destroy the dataset",
