@@ -59,8 +59,9 @@ type shareFacts struct {
 	// replicating is by copy, and inSyncAt has when that last had lasted long enough.
 	replicating map[*machine]*span
 	inSyncAt    map[*machine]time.Time
-	// owner is the one with which they were in sync.
-	owner *machine
+	// owner is the one with which they were in sync, and ownerBoot its boot.
+	owner     *machine
+	ownerBoot int
 	// former is the owner that is gone since goneAt, and heirs are the copies that were in sync then.
 	former *machine
 	goneAt time.Time
@@ -179,8 +180,8 @@ func (s *service) noteTerms(share *tarnv1.Share, f *shareFacts, served bool) {
 func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool) {
 	o := &s.w.oracle
 	owner := o.hostOf(o.ownerOf(share))
-	if f.owner != owner {
-		f.owner = owner
+	if f.owner != owner || f.ownerBoot != owner.boots {
+		f.owner, f.ownerBoot = owner, owner.boots
 		clear(f.inSyncAt)
 	}
 	if f.former != nil && (!s.w.isGone(f.former) || f.former.boots != f.goneInBoot || owner != f.former) {
