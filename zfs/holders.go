@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"tarn/internal/mounts"
 )
 
@@ -116,20 +118,23 @@ func DeviceOf(path string) (string, error) {
 // if it is detached. Mapped files count; a mountRef does not.
 func deviceHolders(device string) []string {
 	return processes(func(link string) bool {
-		info, err := os.Stat(link)
-		if err != nil {
-			return false
-		}
-		st, ok := info.Sys().(*syscall.Stat_t)
-		return ok && deviceName(uint64(st.Dev)) == device && !isMountRef(link)
+		return isOn(link, device) && !isMountRef(link)
 	})
+}
+
+// isOn reports whether a link in /proc leads to a file on a device. Unlike a stat, it does not ask an NFS server, which
+// may not answer.
+func isOn(link, device string) bool {
+	var st unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, 0, &st)
+	return err == nil && fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor) == device
 }
 
 // mountRefsOf returns the /proc/PID/fd links of the mountRefs on the filesystem with a device number.
 func mountRefsOf(device string) []string {
 	var list []string
 	processes(func(link string) bool {
-		if at, err := DeviceOf(link); err == nil && at == device && isMountRef(link) {
+		if isOn(link, device) && isMountRef(link) {
 			list = append(list, link)
 		}
 		return false
