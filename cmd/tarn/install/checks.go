@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -38,7 +39,7 @@ func Fine(subject, format string, args ...any) Finding {
 
 // Wrong returns a finding of the level Problem.
 func Wrong(subject, fix, format string, args ...any) Finding {
-	return Finding{Level: Problem, Subject: subject, Text: fmt.Sprintf(format, args...), Fix: fix}
+	return Finding{Level: Problem, Subject: subject, Text: fmt.Sprintf(format, args...), Fix: forThisSystem(fix)}
 }
 
 func (f Finding) note() Finding {
@@ -193,6 +194,10 @@ func CheckPools(ctx context.Context, pools []string) []Finding {
 	}
 	version, _ := os.ReadFile(moduleVersion) // empty if the module is not loaded
 	all := []Finding{checkVersion(strings.TrimSpace(string(version)))}
+	if len(version) > 0 {
+		said, _ := output(ctx, toolTime, "zfs", "version") // without an answer there is nothing to compare
+		all = append(all, checkTools(said)...)
+	}
 	for _, pool := range pools {
 		_, health, found := strings.Cut("\n"+list, "\n"+pool+"\t")
 		health, _, _ = strings.Cut(health, "\n")
@@ -220,6 +225,19 @@ func checkVersion(version string) Finding {
 		return Wrong("zfs", fix, "OpenZFS %s is older than 2.1", version)
 	}
 	return Fine("zfs", "OpenZFS %s", version)
+}
+
+// toolsAndModule matches the output of `zfs version`, up to each minor version.
+var toolsAndModule = regexp.MustCompile(`^zfs-(\d+\.\d+).*\nzfs-kmod-(\d+\.\d+)`)
+
+// checkTools notes tools of another release than the kernel's module, as Ubuntu's newer kernels bring about.
+func checkTools(versions string) []Finding {
+	m := toolsAndModule.FindStringSubmatch(versions)
+	if m == nil || m[1] == m[2] {
+		return nil
+	}
+	return []Finding{Wrong("zfs", "install tools and module of one release; after an upgrade of both, reboot",
+		"the tools are of OpenZFS %s and the kernel's module is of %s; such pairs have broken `zfs send`", m[1], m[2]).note()}
 }
 
 func nfsInstalled(server string) Finding {

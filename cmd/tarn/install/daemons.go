@@ -21,6 +21,7 @@ import (
 	"tarn/controlplane/identity"
 	"tarn/internal/account"
 	"tarn/internal/sysdisk"
+	"tarn/zfs"
 )
 
 // CheckNode checks the address, certificate and files that a control-plane node needs to start. The
@@ -115,7 +116,7 @@ func checkStorage(ctx context.Context, cfg agent.Config, ready bool) (all []Find
 	if cfg.Writable.Engine != "" {
 		all = append(all, checkWritableHost(ctx, cfg)...)
 	}
-	return append(all, checkNFS(ctx, cfg.Export), checkFence(cfg.Fence))
+	return append(all, checkNFS(ctx, cfg.Export), checkFence(ctx, cfg.Fence))
 }
 
 func checkNFS(ctx context.Context, e agent.ExportConfig) Finding {
@@ -131,14 +132,33 @@ func checkNFS(ctx context.Context, e agent.ExportConfig) Finding {
 	return installed
 }
 
-func checkFence(f agent.FenceConfig) Finding {
-	switch {
+func checkFence(ctx context.Context, f agent.FenceConfig) Finding {
+	switch holders := watchdogHolders(ctx, f.Watchdog); {
+	case len(holders) > 0:
+		return Wrong("fence", "set fence.watchdog in "+AgentFile+" to a free device, or fence.class to \"kernel\"",
+			"class helper, not watchdog: %s has %s open", strings.Join(holders, ", "), f.Watchdog).note()
 	case f.Class == "watchdog" && !Exists(f.Watchdog):
 		return Wrong("fence", "modprobe softdog", "there is no %s", f.Watchdog)
 	case f.Class == "kernel" && !Exists(f.Nft):
 		return Wrong("fence", "apt install nftables", "there is no %s", f.Nft)
 	}
 	return Fine("fence", "class %s", f.Class)
+}
+
+// watchdogHolders names the other programs that have a watchdog open. It takes only one at a time.
+func watchdogHolders(ctx context.Context, device string) (all []string) {
+	names := []string{device}
+	switch device {
+	case "":
+		return nil
+	case "/dev/watchdog", "/dev/watchdog0": // two names of the first watchdog
+		names = []string{"/dev/watchdog", "/dev/watchdog0"}
+	}
+	for _, name := range names {
+		found, _ := zfs.NewUsers().Of(ctx, name) // it fails only when the command is interrupted
+		all = append(all, slices.DeleteFunc(found, func(process string) bool { return strings.HasSuffix(process, "(tarn)") })...)
+	}
+	return all
 }
 
 // checkCertificate checks the expiry of a daemon's certificate and authority, and the modes of its

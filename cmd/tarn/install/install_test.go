@@ -142,3 +142,39 @@ func TestJoiningMachineTakesTheLeaseTimesOfTheCluster(t *testing.T) {
 		t.Errorf("%v:\n%s", err, text)
 	}
 }
+
+func TestToolsOfAnotherRelease(t *testing.T) {
+	for said, notes := range map[string]int{
+		"zfs-2.1.5-1ubuntu6~22.04.4\nzfs-kmod-2.2.2-0ubuntu9\n": 1, "zfs-2.3.2-2\nzfs-kmod-2.3.9-0+deb13u1\n": 0, "": 0,
+	} {
+		if got := checkTools(said); len(got) != notes {
+			t.Errorf("%q: %+v", said, got)
+		}
+	}
+}
+
+func TestWatchdogThatAnotherProgramHolds(t *testing.T) {
+	fence := agent.FenceConfig{Class: "watchdog", Watchdog: written(t, "")}
+	if got := checkFence(t.Context(), fence); got.Level != OK {
+		t.Errorf("a free device: %+v", got)
+	}
+	held, err := os.Open(fence.Watchdog)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
+	if got := checkFence(t.Context(), fence); got.Level != Note || !strings.Contains(got.Text, "class helper") {
+		t.Errorf("a device that is open: %+v", got)
+	}
+}
+
+func TestAdviceWithoutApt(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "rpm"), nil, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	if got := checkVersion("2.0.7").Fix; got != "dnf install zfs" || !strings.HasPrefix(Purge(), "rpm -e tarn") {
+		t.Errorf("the advice is %q and %q", got, Purge())
+	}
+}

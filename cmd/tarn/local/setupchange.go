@@ -163,7 +163,7 @@ func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nod
 }
 
 func errWitness() error {
-	return command.Fail(command.ExitRefused, "this machine is a witness").Next("`tarn setup --leave` and `apt purge tarn`, then let it join with --pool")
+	return command.Fail(command.ExitRefused, "this machine is a witness").Next("`tarn setup --leave` and `%s`, then let it join with --pool", install.Purge())
 }
 
 // newPools returns the steps that add the pools of --pool which the agent does not use yet.

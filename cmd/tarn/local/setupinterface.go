@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,8 @@ func (c *SetupCmd) addInterface(ctx context.Context, a *App) error {
 	case err != nil:
 		return err
 	case d.agent == nil:
-		return command.Fail(command.ExitRefused, "this machine is no storage host yet").Next("`tarn setup --pool POOL` comes first")
+		return command.Fail(command.ExitRefused, "nothing was changed: an interface is added in a second step, when the machine is a storage host").
+			Next("run `tarn setup --pool POOL`, with --join if you have a token; then `tarn setup --interface %s --tag front`", cmp.Or(c.Interface, "eth0"))
 	case c.Interface == "" || len(c.Tag) == 0:
 		return command.Usage("--interface and --tag go together").Next("tarn setup --interface eth0 --tag front")
 	}

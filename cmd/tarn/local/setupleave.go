@@ -63,7 +63,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 				return nil
 			})
 		}},
-		{"rename the configuration to *.left; `apt purge tarn` removes the rest", d.retire},
+		{"rename the configuration to *.left; `" + install.Purge() + "` removes the rest", d.retire},
 	})
 }
 
@@ -154,7 +154,7 @@ func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, end
 		open, err := d.OpenBy(ctx)
 		open = slices.DeleteFunc(open, func(by string) bool { return strings.Contains(by, "(glusterfsd) in ") }) // bricks stop with the agent
 		if len(open) > 0 {
-			return command.Fail(command.ExitRefused, "nothing was changed: files are open, by %s", command.Printable(strings.Join(open, ", "))).Next("stop these programs, and repeat the command")
+			return command.Fail(command.ExitRefused, "nothing was changed: datasets are in use, by %s", command.Printable(strings.Join(open, ", "))).Next("stop these programs, and repeat the command")
 		}
 		return err
 	})

@@ -112,7 +112,7 @@ func (n *installation) begin() error {
 	mine := "authority " + token.CAHash + "\n"
 	if before, _ := os.ReadFile(install.BegunFile); string(before) != mine && (hasIdentity(install.NodePKI) || hasIdentity(install.AgentPKI)) {
 		return command.Fail(command.ExitRefused, "this machine has certificates of another set-up").
-			Next("repeat the command that made them; or `apt purge tarn` deletes them with all state of tarn, and leaves the pools")
+			Next("repeat the command that made them; or `%s` deletes them with all state of tarn, and leaves the pools", install.Purge())
 	}
 	return install.Write(install.BegunFile, mine, 0o644)
 }
