@@ -46,3 +46,6 @@ func (f *follower) readOrStale(ctx context.Context, req readRequest, run func(co
 	}
 	return res, err
 }
+
+// ReadStale reports whether any read has fallen back to a node's own state, after Config.StaleAfter.
+func (c *Client) ReadStale() bool { return c.follow != nil && c.follow.leaderless.Load() != nil }

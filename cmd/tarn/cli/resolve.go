@@ -37,6 +37,16 @@ func pick[T identified](noun, ref string, all []found[T]) (T, error) {
 	return none, fail(exitUsage, "%s %q is ambiguous:\n%s", noun, ref, strings.Join(lines, "\n")).next("give the id")
 }
 
+// doubtAbsence turns "not found" into "unknown" if no leader has answered. A node that has just started may not have
+// applied its log yet.
+func (a *app) doubtAbsence(err error) error {
+	if command.ExitCode(err) != exitNotFound || a.api == nil || !a.api.ReadStale() {
+		return err
+	}
+	return fail(exitUnavailable, "it is not known whether that exists: no leader answers, and the node that does has no such record").
+		next("`tarn status` says why there is no leader")
+}
+
 // asID returns ref in canonical form and true if ref is a UUID.
 func asID(ref string) (string, bool) {
 	if len(ref) != 36 {

@@ -150,7 +150,7 @@ func run(ctx context.Context, args []string, a *app) int {
 		err = untold
 	}
 	if err != nil {
-		return a.report(a.explainEarlyExit(ctx, err))
+		return a.report(a.explainEarlyExit(ctx, a.doubtAbsence(err)))
 	}
 	return exitOK
 }
