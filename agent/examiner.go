@@ -66,6 +66,10 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		out.Answer = a
 	case *tarnv1.Inquiry_Snapshots:
 		out.Answer, err = &tarnv1.InquiryAnswer_Snapshots{Snapshots: e.listSnapshots(ctx, q.Snapshots)}, nil
+	case *tarnv1.Inquiry_Containers:
+		a := &tarnv1.ContainersAnswer{}
+		a.Unbound, err = containers{e.cfg, e.workers}.unbound(ctx, q.Containers.GetReplicaId())
+		out.Answer = &tarnv1.InquiryAnswer_Containers{Containers: a}
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
 		a.Base, err = e.foreseeBase(ctx, q.Base)

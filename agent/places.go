@@ -68,8 +68,14 @@ func openPlaces(cfg Config, storage Storage, workers *workers) (home.Places, err
 	return cfg.openRecordOfPlaces(settings)
 }
 
-// openTargets returns the systemd targets of the host's shares: the helper's, or the agent's own.
-func openTargets(cfg Config) replicate.Targets {
+// targets are the systemd targets of the host's shares; see units.Targets.
+type targets interface {
+	replicate.Targets
+	Unbound(ctx context.Context, replica string, mountpoints []string) ([]string, error)
+}
+
+// openTargets returns the helper's targets, or the agent's own.
+func openTargets(cfg Config) targets {
 	if cfg.Helper.Socket != "" {
 		return privsep.Targets{Socket: cfg.Helper.Socket}
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/privsep"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -66,4 +68,33 @@ func (u users) openOn(ctx context.Context, mountpoint string) ([]string, error) 
 		return nil, err
 	}
 	return privsep.Client{Socket: u.cfg.Helper.Socket}.Holders(ctx, device)
+}
+
+// containers finds the containers that would keep a replica open after the programs that are bound to it have stopped.
+type containers struct {
+	cfg     Config
+	workers *workers
+}
+
+// unbound names those of a replica, and of the members below it.
+func (c containers) unbound(ctx context.Context, replicaID string) ([]string, error) {
+	top := c.workers.assignment(replicaID)
+	if _, own := c.cfg.Engine.(userLister); own || top == nil {
+		return nil, nil
+	}
+	return openTargets(c.cfg).Unbound(ctx, cmp.Or(top.GetGroupReplicaId(), replicaID), c.mountpointsFrom(top))
+}
+
+func (c containers) mountpointsFrom(top *tarnv1.Assignment) []string {
+	dirs := []string{c.workers.report(top.GetReplicaId()).GetMountpoint()}
+	if top.GetGroupId() == "" {
+		return dirs
+	}
+	for _, m := range c.workers.assignments() {
+		below := m.GetGroupReplicaId() == top.GetReplicaId() || strings.HasPrefix(m.GetDataset(), top.GetDataset()+"/")
+		if below && m.GetGroupId() == top.GetGroupId() {
+			dirs = append(dirs, c.workers.report(m.GetReplicaId()).GetMountpoint())
+		}
+	}
+	return dirs
 }

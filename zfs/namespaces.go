@@ -40,27 +40,73 @@ func otherNamespaces() (all []namespace) {
 	return all
 }
 
-// namespaceHolders names the namespaces that keep a filesystem of the kernel's ZFS mounted after its unmount here.
-func namespaceHolders(own mounts.Table, others []namespace, device string) (list []string) {
-	if !slices.ContainsFunc(own, func(m mounts.Mount) bool { return m.Device == device && m.Type == "zfs" }) {
-		return nil
+// Container is a container or service whose own mount keeps a filesystem open after its unmount here.
+type Container struct {
+	// Label names one of its processes, the unit and the mount.
+	Label string
+	// Units are the systemd slices that it runs in, and then its service or scope.
+	Units []string
+}
+
+// Containers returns the containers that have one of the filesystems at these mountpoints, each once.
+func Containers(mountpoints []string) []Container {
+	own, _ := mounts.Current() // an unreadable table counts as empty
+	var devices []string
+	for _, dir := range mountpoints {
+		m, _ := own.At(dir)
+		devices = append(devices, m.Device)
 	}
+	return containersOf(own, otherNamespaces(), devices)
+}
+
+// containersOf looks only at the kernel's ZFS.
+func containersOf(own mounts.Table, others []namespace, devices []string) (list []Container) {
+	devices = slices.DeleteFunc(devices, func(device string) bool {
+		return !slices.ContainsFunc(own, func(m mounts.Mount) bool { return m.Device == device && m.Type == "zfs" })
+	})
 	for _, ns := range others {
-		if m, stays := ns.table.Outlasts(own, device); stays {
-			list = append(list, fmt.Sprintf("%s with its own mount at %q", unitLabel(ns.pid), m.Dir))
+		for _, device := range devices {
+			if m, stays := ns.table.Outlasts(own, device); stays {
+				list = append(list, newContainer(ns.pid, m.Dir))
+				break
+			}
 		}
 	}
 	return list
 }
 
-// unitLabel names a process, and the service or container in whose control group it runs.
-func unitLabel(pid int) string {
+// namespaceHolders returns the labels of the containers that have a device.
+func namespaceHolders(own mounts.Table, others []namespace, device string) (labels []string) {
+	for _, c := range containersOf(own, others, []string{device}) {
+		labels = append(labels, c.Label)
+	}
+	return labels
+}
+
+func newContainer(pid int, dir string) Container {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // the process may be ending
-	_, group, _ := strings.Cut(string(text), "0::")
-	for group = strings.TrimSpace(group); len(group) > 1; group = path.Dir(group) {
-		if kind := path.Ext(group); kind == ".service" || kind == ".scope" {
-			return processLabel(pid) + " of " + path.Base(group)
+	c := Container{Label: processLabel(pid), Units: unitsOf(string(text))}
+	if len(c.Units) > 0 {
+		c.Label += " of " + c.Units[len(c.Units)-1]
+	}
+	c.Label += fmt.Sprintf(" with its own mount at %q", dir)
+	return c
+}
+
+// unitsOf reads Container.Units from /proc/PID/cgroup. The groups below a service or scope are no units of the host's
+// systemd, although a user's systemd names them alike.
+func unitsOf(cgroup string) (units []string) {
+	_, group, _ := strings.Cut(cgroup, "0::/")
+	for name := range strings.SplitSeq(strings.TrimSpace(group), "/") {
+		name = strings.TrimPrefix(name, "_") // systemd puts that before a name that the kernel might use
+		switch path.Ext(name) {
+		case ".slice":
+			units = append(units, name)
+		case ".service", ".scope":
+			return append(units, name)
+		default:
+			return units
 		}
 	}
-	return processLabel(pid)
+	return units
 }

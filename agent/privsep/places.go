@@ -123,3 +123,12 @@ func (c Client) place(ctx context.Context, verb string, op place.Op, p place.Pla
 	}
 	return err
 }
+
+// changesPlace reports whether a call about a place is a change, and not a check or a routine flush.
+func changesPlace(asked call) bool {
+	if asked.Verb != verbPlaceDo || len(asked.Args) != 6 {
+		return asked.Verb != verbPlaceCheck
+	}
+	op := place.Op(asked.Args[5])
+	return op != place.Flush && op != place.CheckHidden
+}

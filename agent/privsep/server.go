@@ -16,7 +16,6 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/mirror"
-	"tarn/agent/place"
 	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -333,10 +332,12 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 		return a, true, zfs.Unmount(asked.Args[0])
 	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease, verbPlaceDo:
 		a, err = s.place(ctx, asked)
-		routine := asked.Verb == verbPlaceDo && len(asked.Args) == 6 && slices.Contains([]place.Op{place.Flush, place.CheckHidden}, place.Op(asked.Args[5]))
-		return a, asked.Verb != verbPlaceCheck && !routine, err
+		return a, changesPlace(asked), err
 	case verbTargetStart, verbTargetStop:
 		return a, true, s.target(ctx, asked)
+	case verbUnbound:
+		a.Holders, err = s.unbound(ctx, asked.Args)
+		return a, false, err
 	case verbRoot:
 		return a, true, s.root(asked.Args)
 	case verbHolders:

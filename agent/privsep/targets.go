@@ -17,6 +17,14 @@ func (s *Server) target(ctx context.Context, asked call) error {
 	return s.config.Targets.Stop(ctx, asked.Args[0])
 }
 
+// unbound only looks the mountpoints up in the table of mounts, so they need no check.
+func (s *Server) unbound(ctx context.Context, args []string) ([]string, error) {
+	if len(args) == 0 {
+		return nil, fmt.Errorf("%w: the search for containers needs a replica", ErrRefused)
+	}
+	return s.config.Targets.Unbound(ctx, args[0], args[1:])
+}
+
 // Targets has the helper call the methods of units.Targets.
 type Targets Client
 
@@ -28,6 +36,12 @@ func (t Targets) Start(ctx context.Context, replica, name string) error {
 // Stop stops a replica's target.
 func (t Targets) Stop(ctx context.Context, replica string) error {
 	return t.call(ctx, verbTargetStop, replica, "")
+}
+
+// Unbound names the containers that are not bound to a replica's target.
+func (t Targets) Unbound(ctx context.Context, replica string, mountpoints []string) ([]string, error) {
+	a, err := Client(t).do(ctx, call{Verb: verbUnbound, Args: append([]string{replica}, mountpoints...)})
+	return a.Holders, err
 }
 
 // call ignores a refusal: a helper that is not upgraded yet knows no targets, and must not block an unmount.

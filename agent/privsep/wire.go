@@ -48,6 +48,7 @@ const (
 
 	verbTargetStart = "target-start" // args: replica, name
 	verbTargetStop  = "target-stop"  // the same; only the replica counts
+	verbUnbound     = "unbound"      // args: replica, then mountpoints
 
 	verbMirrorCheck   = "mirror-check"   // no args
 	verbMirrorApply   = "mirror-apply"   // args: mountpoint; with Assignment

@@ -72,6 +72,8 @@ type testHost struct {
 	tls     *identity.Material
 	keys    Keys
 	damage  func(string) error
+	// programs are the share's targets and the containers beside them; optional.
+	programs *testPrograms
 	// place and path are those of a replica in place.
 	place, path string
 	places      home.Places
@@ -173,7 +175,7 @@ func (h *testHost) start() {
 	h.c.must(err)
 	lacks := lacksOf(h.fs)
 	_, lacks.MountProperties = h.fs.(*dirStorage)
-	h.worker, err = NewWorker(Config{
+	cfg := Config{
 		Inventory: seen,
 		ReplicaID: h.replica, ShareID: h.c.share, Pool: h.pool, Base: testBase, Engine: h.fs, Lacks: lacks, Can: flagsOf(h.fs),
 		Place: h.place, Places: h.places, Source: h.client, Feed: feed, Board: h.board, Cadence: cadence, Exports: h.exports, Lease: h.lease, Keys: h.keys, Damage: h.damage,
@@ -189,7 +191,11 @@ func (h *testHost) start() {
 				h.hear("fence "+action, 1)
 			},
 		},
-	})
+	}
+	if h.programs != nil {
+		cfg.Targets, cfg.Containers = h.programs, h.programs.containers
+	}
+	h.worker, err = NewWorker(cfg)
 	h.c.must(err)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return feed.Run(ctx) })

@@ -26,6 +26,32 @@ type usage struct {
 	preparing time.Time // when the worker learned of the promotion
 	found     *tarnv1.InUse
 	at        time.Time // when they were found
+	// unbound is the last search for containers.
+	unbound struct {
+		op     string
+		labels []string
+		at     time.Time
+	}
+}
+
+// lookForContainers keeps the bound programs running while a container that is not bound would fail the promotion
+// anyway. A group's own replica searches for all members. After a search without a find the programs stop, and stay so.
+func (w *Worker) lookForContainers(ctx context.Context) {
+	op, last := w.s.a.GetPreparingOpId(), &w.use.unbound
+	if op == "" || w.cfg.Containers == nil || w.s.a.GetMemberName() != "" {
+		last.op, last.labels = "", nil
+		return
+	}
+	if last.op != op || len(last.labels) > 0 && time.Since(last.at) >= useEvery {
+		ctx, cancel := w.untilNewRole(ctx)
+		defer cancel()
+		labels, err := w.cfg.Containers(ctx, w.cfg.ReplicaID)
+		if err != nil {
+			w.log.Warn("which containers have the share mounted is not known", "err", err)
+		}
+		last.op, last.labels, last.at = op, labels, time.Now()
+	}
+	w.s.target.lingers = w.s.target.lingers || len(last.labels) > 0
 }
 
 // lookForUsers updates w.use.found with the processes and clients that block an unmount of the dataset. It
@@ -39,7 +65,11 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 		w.use.found = nil
 		return
 	}
-	if w.use.found.GetOpId() == op && w.use.found.GetStopping() == stopping && time.Since(w.use.at) < useEvery && w.s.changedAt.Before(w.use.at) {
+	if labels := w.use.unbound.labels; len(labels) > 0 {
+		w.use.found = &tarnv1.InUse{OpId: op, By: labels, Containers: true}
+		return
+	}
+	if w.use.found.GetOpId() == op && !w.use.found.GetContainers() && w.use.found.GetStopping() == stopping && time.Since(w.use.at) < useEvery && w.s.changedAt.Before(w.use.at) {
 		return
 	}
 	use := &tarnv1.InUse{OpId: op, Stopping: stopping}
@@ -54,11 +84,11 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 			use.By = zfs.WithoutDatasets(use.By)
 		}
 	}
-	if w.s.targetMayRun() {
-		use.By = append(use.By, "a unit that is bound to the share")
-	}
-	if w.s.target.lingers && len(use.By) == 0 {
-		use.By = []string{"the agent, which lists the group's datasets"}
+	switch {
+	case w.s.target.lingers:
+		use.By = append(use.By, "the agent, which lists the group's datasets")
+	case w.s.targetMayRun():
+		use.By = append(use.By, "the share's systemd target, which is stopping with any units that are bound to it")
 	}
 	if stopping && len(use.By) == 0 {
 		use.By = []string{unseenUser}
@@ -66,17 +96,22 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	w.use.found, w.use.at = use, time.Now()
 }
 
-// searchUsers calls Config.Users until the replica gets another role. On a slow host the search can outlast the lease
-// of a replica that has been told to stop.
 func (w *Worker) searchUsers(ctx context.Context, stopping bool) ([]string, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := w.untilNewRole(ctx)
 	defer cancel()
+	return w.cfg.Users(ctx, w.s.f.ds.Mountpoint, stopping)
+}
+
+// untilNewRole returns the context for a search, which ends when the replica gets another role. On a slow host a search
+// can outlast the lease of a replica that has been told to stop.
+func (w *Worker) untilNewRole(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
 	w.mu.Lock()
+	defer w.mu.Unlock()
 	if w.endSearch = cancel; w.assigned.GetRole() != w.s.a.GetRole() {
 		cancel()
 	}
-	w.mu.Unlock()
-	return w.cfg.Users(ctx, w.s.f.ds.Mountpoint, stopping)
+	return ctx, cancel
 }
 
 // stuckOpen reports whether open files have blocked the unmount of a demotion for stopPatience.

@@ -77,6 +77,7 @@ func (w *Worker) round(ctx context.Context) {
 		w.finishResync()
 		w.giveUpRevert()
 		w.awaitSurvey()
+		w.lookForContainers(ctx)
 		w.s.renewChallenge(time.Now())
 		w.s.uncopiedMembers = w.uncopiedMembers.Load()
 		w.tellStopped()

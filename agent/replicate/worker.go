@@ -102,6 +102,8 @@ type Config struct {
 	// Users lists the processes and clients that block an unmount, except tarn's own NFS servers.
 	// withdrawn says that the export is removed already. Optional.
 	Users func(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error)
+	// Containers lists the containers that have a replica or its members mounted, and are not bound to it. Optional.
+	Containers func(ctx context.Context, replicaID string) ([]string, error)
 	// KeepRecent and AwayBudget are Recent and Away of retention.Config; optional.
 	KeepRecent int
 	AwayBudget time.Duration

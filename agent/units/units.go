@@ -4,7 +4,7 @@
 // Its state is two symbolic links for each started target, so that the dead-man needs no agent: NAME leads
 // to the replica's id, and .ID back to NAME. The target refuses to start without the first.
 //
-// It needs root, and imports zfs for its errors.
+// It needs root, and imports zfs for its errors and its search for containers.
 package units
 
 import (
@@ -156,6 +156,27 @@ func (t Targets) Kill(ctx context.Context, replica string) error {
 		_, err = systemctl(ctx, append([]string{"kill", "--signal=KILL"}, running...)...)
 	}
 	return errors.Join(unlinked, stopped, err)
+}
+
+// Unbound names the containers that have their own mount of one of the mountpoints, and that would go on after a stop of
+// the replica's target.
+func (t Targets) Unbound(ctx context.Context, replica string, mountpoints []string) ([]string, error) {
+	return t.withoutBound(ctx, replica, zfs.Containers(mountpoints))
+}
+
+func (t Targets) withoutBound(ctx context.Context, replica string, all []zfs.Container) (labels []string, err error) {
+	var bound []string
+	if instance := t.instanceOf(replica); instance != "" && len(all) > 0 {
+		if bound, err = runningBelow(ctx, unit(instance)); err != nil {
+			return nil, err
+		}
+	}
+	for _, c := range all {
+		if !slices.ContainsFunc(c.Units, func(name string) bool { return slices.Contains(bound, name) }) {
+			labels = append(labels, c.Label)
+		}
+	}
+	return labels, nil
 }
 
 // runningBelow returns the services, scopes and slices that run, and that stop with a unit by BindsTo= or PartOf=.

@@ -6,10 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"tarn/zfs"
 )
 
-// TestTargetsFollowTheirReplicas has a script for systemctl; test/deploy has the real one.
-func TestTargetsFollowTheirReplicas(t *testing.T) {
+// scripted returns targets with a script for systemctl, and the directory with its calls. test/deploy has the real one.
+func scripted(t *testing.T) (Targets, string) {
 	dir := t.TempDir()
 	script := `#!/bin/sh
 shift; printf '%s\n' "$*" >>` + dir + `/calls
@@ -18,9 +20,32 @@ show*target) printf '%s\n' Id=t.target ActiveState=active 'BoundBy=db.service ap
 show*db.service*) printf '%s\n' Id=db.service ActiveState=deactivating ConsistsOf=db.service '' Id=app.slice ActiveState=active '' 'Id=a\x2db.service' ActiveState=failed ;;
 esac`
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	targets, ctx := Targets{Dir: filepath.Join(dir, "links")}, t.Context()
+	if err := os.WriteFile(filepath.Join(dir, "systemctl"), []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	return Targets{Dir: filepath.Join(dir, "links")}, dir
+}
+
+func TestOnlyUnboundContainersAreNamed(t *testing.T) {
+	targets, _ := scripted(t)
+	all := []zfs.Container{
+		{Label: "slice", Units: []string{"app.slice", "docker-1.scope"}}, {Label: "service", Units: []string{"system.slice", "db.service"}},
+		{Label: "other", Units: []string{"system.slice", "docker-2.scope"}}, {Label: "none"},
+	}
+	if err := targets.Start(t.Context(), "r1", "db"); err != nil {
+		t.Fatal(err)
+	}
+	for replica, want := range map[string]string{"r1": "other none", "r2": "slice service other none"} {
+		if got, err := targets.withoutBound(t.Context(), replica, all); err != nil || strings.Join(got, " ") != want {
+			t.Errorf("%s: %q, want %q: %v", replica, got, want, err)
+		}
+	}
+}
+
+func TestTargetsFollowTheirReplicas(t *testing.T) {
+	targets, dir := scripted(t)
+	ctx := t.Context()
 	err := errors.Join(
-		os.WriteFile(filepath.Join(dir, "systemctl"), []byte(script), 0o755),
 		targets.Start(ctx, "r1", "my-db"), targets.Start(ctx, "r1", "my-db"),
 		targets.Start(ctx, "r2", "my-db"), targets.Stop(ctx, "r2"), targets.Start(ctx, "r2", strings.Repeat("ä", 100)),
 		targets.Start(ctx, "r1", "../a b"), targets.Kill(ctx, "r1"), Targets{}.Start(ctx, "r3", "x"),

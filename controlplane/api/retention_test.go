@@ -16,14 +16,14 @@ import (
 )
 
 // reporting plays a host's agent that answers what it is asked, until the test ends.
-func (s *server) reporting(hostID string, agent tarnv1connect.AgentServiceClient, answer func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer) {
+func (s *server) reporting(hostID string, agent tarnv1connect.AgentServiceClient, answer func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer, replicas ...*tarnv1.ReplicaReport) {
 	s.T.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	s.T.Cleanup(func() { cancel(); <-done })
 	go func() {
 		defer close(done)
-		req := &tarnv1.ReportRequest{HostId: hostID, SessionId: "first"}
+		req := &tarnv1.ReportRequest{HostId: hostID, SessionId: "first", Replicas: replicas, Full: len(replicas) > 0}
 		for ctx.Err() == nil {
 			req.Sequence++
 			res, err := agent.Report(ctx, req)

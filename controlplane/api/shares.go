@@ -242,14 +242,15 @@ func (s *shares) UnsetShareMetadata(ctx context.Context, req *tarnv1.UnsetMetada
 
 // DeleteShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) DeleteShare(ctx context.Context, req *tarnv1.DeleteShareRequest) (*tarnv1.Empty, error) {
-	who := gate.From(ctx)
+	who, containers := gate.From(ctx), containerCheck{core: s.core}
 	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		if _, err := who.Share(v, req.GetId()); err != nil {
-			return nil, err
+		share, err := who.Share(v, req.GetId())
+		if owner, ok := v.Replica(share.GetFencing().GetOwnerReplicaId()); ok && !req.GetForce() && v.CheckMethod("DeleteShare", "id", share) == nil {
+			err = containers.beforeDeletion(ctx, v, owner)
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_DeleteShare{DeleteShare: &raftv1.DeleteShare{
 			Id: req.GetId(), ExpectedRevision: req.GetRevision(), Force: req.GetForce(),
-		}}}, nil
+		}}}, err
 	}))
 }
 
@@ -282,6 +283,7 @@ func (s *shares) RestoreShare(ctx context.Context, req *tarnv1.GetRequest) (*tar
 // RevertShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest) (*tarnv1.Share, error) {
 	who, past, whole := gate.From(ctx), s.finder(ctx, req.GetId(), req), s.finder(ctx, req.GetId(), allStates)
+	containers := containerCheck{core: s.core}
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
 		share, err := who.Share(v, req.GetId())
@@ -293,6 +295,9 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 		}
 		if err == nil && req.GetAt() != nil && v.CommandVersion() >= raftfsm.Version9 {
 			verb.Members, err = s.planMemberReverts(ctx, v, share, req)
+		}
+		if owner, ok := v.Replica(share.GetFencing().GetOwnerReplicaId()); ok && err == nil && v.CheckMethod("RevertShare", "id", share) == nil {
+			err = containers.beforeStop(ctx, v, owner)
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -296,7 +297,7 @@ func (h *simHost) fence(a *tarnv1.Assignment, r *simReplica) {
 func (h *simHost) inUse(a *tarnv1.Assignment) *tarnv1.InUse {
 	use := &tarnv1.InUse{OpId: a.GetPreparingOpId()}
 	if h.open != "" {
-		use.By = []string{h.open}
+		use.By, use.Containers = []string{h.open}, strings.HasSuffix(h.open, ".scope")
 		if a.GetRole() == tarnv1.Role_ROLE_FENCED && !a.GetSeal() {
 			use.OpId, use.Stopping = a.GetOpId(), true
 		}

@@ -16,6 +16,9 @@ const lookTime = 5 * time.Second
 // adviceOnOpen is the advice in user messages about open files.
 const adviceOnOpen = " End what has them open, and promote again."
 
+// AdviceOnContainers is the advice about containers that have a share mounted, and are not bound to it.
+const AdviceOnContainers = "Stop them, or bind them to the share as the manual's page on programs shows; then repeat the command."
+
 // opened precedes the list of processes with open files in a message; withoutNames cuts there.
 const opened = ", by "
 
@@ -59,4 +62,14 @@ func (r *round) heldOpen(s *shareFacts) string {
 		return ""
 	}
 	return strings.Join(use.GetBy(), ", ")
+}
+
+// inContainers returns the containers for which a planned promotion is cancelled before anything has stopped, or "".
+// Unlike an open file, their mounts do not end by waiting.
+func (r *round) inContainers(s *shareFacts) string {
+	if !s.report(s.owner()).GetInUse().GetContainers() || s.fencing.GetPreparing().GetConsent() != nil {
+		return ""
+	}
+	by, _ := r.openBy(s)
+	return by
 }

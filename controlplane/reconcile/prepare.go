@@ -41,6 +41,8 @@ func (r *round) prepare(s *shareFacts) {
 		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(r.view.Promotable(target)), "")
 	case s.guardsTree() && TreeObstacle(s.survey()) != "":
 		r.cancel(s, p.GetOpId(), target.GetId(), TreeObstacle(s.survey()), adviceOnTree)
+	case r.inContainers(s) != "":
+		r.cancel(s, p.GetOpId(), target.GetId(), "the share is mounted in containers or services on its host"+opened+r.inContainers(s), " "+AdviceOnContainers)
 	case r.ready(s, target):
 		if r.mayStop(s) {
 			r.begin(s)

@@ -144,7 +144,7 @@ func (p *player) cutOff(a []string) error { p.hosts[a[0]].cut = true; return nil
 func (p *player) heal(a []string) error   { p.hosts[a[0]].cut = false; return nil }
 func (p *player) busy(a []string) error   { p.hosts[a[0]].busy = len(a) < 2 || a[1] != "no"; return nil }
 
-// open: open HOST PROCESS has files of all its shares open, or open HOST no.
+// open: open HOST PROCESS has files of all its shares open, or open HOST no. A process of a scope is a container.
 func (p *player) open(a []string) error {
 	p.hosts[a[0]].open = strings.TrimSuffix(strings.Join(a[1:], " "), "no")
 	return nil

@@ -2461,6 +2461,7 @@ type Inquiry struct {
 	//	*Inquiry_Copies
 	//	*Inquiry_Arrival
 	//	*Inquiry_Snapshots
+	//	*Inquiry_Containers
 	Question      isInquiry_Question `protobuf_oneof:"question"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2582,6 +2583,15 @@ func (x *Inquiry) GetSnapshots() *SnapshotsQuestion {
 	return nil
 }
 
+func (x *Inquiry) GetContainers() *ContainersQuestion {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_Containers); ok {
+			return x.Containers
+		}
+	}
+	return nil
+}
+
 type isInquiry_Question interface {
 	isInquiry_Question()
 }
@@ -2618,6 +2628,10 @@ type Inquiry_Snapshots struct {
 	Snapshots *SnapshotsQuestion `protobuf:"bytes,17,opt,name=snapshots,proto3,oneof"`
 }
 
+type Inquiry_Containers struct {
+	Containers *ContainersQuestion `protobuf:"bytes,18,opt,name=containers,proto3,oneof"`
+}
+
 func (*Inquiry_Retention) isInquiry_Question() {}
 
 func (*Inquiry_Divergent) isInquiry_Question() {}
@@ -2633,6 +2647,8 @@ func (*Inquiry_Copies) isInquiry_Question() {}
 func (*Inquiry_Arrival) isInquiry_Question() {}
 
 func (*Inquiry_Snapshots) isInquiry_Question() {}
+
+func (*Inquiry_Containers) isInquiry_Question() {}
 
 // InquiryAnswer answers the inquiry of the same id.
 type InquiryAnswer struct {
@@ -2650,6 +2666,7 @@ type InquiryAnswer struct {
 	//	*InquiryAnswer_Copies
 	//	*InquiryAnswer_Arrival
 	//	*InquiryAnswer_Snapshots
+	//	*InquiryAnswer_Containers
 	Answer        isInquiryAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2778,6 +2795,15 @@ func (x *InquiryAnswer) GetSnapshots() *SnapshotsAnswer {
 	return nil
 }
 
+func (x *InquiryAnswer) GetContainers() *ContainersAnswer {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_Containers); ok {
+			return x.Containers
+		}
+	}
+	return nil
+}
+
 type isInquiryAnswer_Answer interface {
 	isInquiryAnswer_Answer()
 }
@@ -2814,6 +2840,10 @@ type InquiryAnswer_Snapshots struct {
 	Snapshots *SnapshotsAnswer `protobuf:"bytes,17,opt,name=snapshots,proto3,oneof"`
 }
 
+type InquiryAnswer_Containers struct {
+	Containers *ContainersAnswer `protobuf:"bytes,18,opt,name=containers,proto3,oneof"`
+}
+
 func (*InquiryAnswer_Retention) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
@@ -2829,6 +2859,8 @@ func (*InquiryAnswer_Copies) isInquiryAnswer_Answer() {}
 func (*InquiryAnswer_Arrival) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Snapshots) isInquiryAnswer_Answer() {}
+
+func (*InquiryAnswer_Containers) isInquiryAnswer_Answer() {}
 
 // RetentionQuestion asks which snapshots retention would keep and remove under the policy keep.
 type RetentionQuestion struct {
@@ -3137,6 +3169,96 @@ func (x *SnapshotsAnswer) GetLists() map[string]*SnapshotList {
 	return nil
 }
 
+// ContainersQuestion asks which containers and services have their own mounts of a replica, or of the members below it.
+type ContainersQuestion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId     string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ContainersQuestion) Reset() {
+	*x = ContainersQuestion{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ContainersQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ContainersQuestion) ProtoMessage() {}
+
+func (x *ContainersQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ContainersQuestion.ProtoReflect.Descriptor instead.
+func (*ContainersQuestion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ContainersQuestion) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+type ContainersAnswer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A process of each, with its unit and the mount. Those that are bound to the share are left out.
+	Unbound       []string `protobuf:"bytes,1,rep,name=unbound,proto3" json:"unbound,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ContainersAnswer) Reset() {
+	*x = ContainersAnswer{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ContainersAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ContainersAnswer) ProtoMessage() {}
+
+func (x *ContainersAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ContainersAnswer.ProtoReflect.Descriptor instead.
+func (*ContainersAnswer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ContainersAnswer) GetUnbound() []string {
+	if x != nil {
+		return x.Unbound
+	}
+	return nil
+}
+
 // DivergentQuestion asks for the details of the divergent copy with this GUID.
 type DivergentQuestion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3147,7 +3269,7 @@ type DivergentQuestion struct {
 
 func (x *DivergentQuestion) Reset() {
 	*x = DivergentQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3159,7 +3281,7 @@ func (x *DivergentQuestion) String() string {
 func (*DivergentQuestion) ProtoMessage() {}
 
 func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3172,7 +3294,7 @@ func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentQuestion.ProtoReflect.Descriptor instead.
 func (*DivergentQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DivergentQuestion) GetGuid() uint64 {
@@ -3219,7 +3341,7 @@ type ManageQuestion struct {
 
 func (x *ManageQuestion) Reset() {
 	*x = ManageQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3353,7 @@ func (x *ManageQuestion) String() string {
 func (*ManageQuestion) ProtoMessage() {}
 
 func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3366,7 @@ func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageQuestion.ProtoReflect.Descriptor instead.
 func (*ManageQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ManageQuestion) GetDataset() string {
@@ -3358,7 +3480,7 @@ type BaseQuestion struct {
 
 func (x *BaseQuestion) Reset() {
 	*x = BaseQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3370,7 +3492,7 @@ func (x *BaseQuestion) String() string {
 func (*BaseQuestion) ProtoMessage() {}
 
 func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3383,7 +3505,7 @@ func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseQuestion.ProtoReflect.Descriptor instead.
 func (*BaseQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BaseQuestion) GetReplicaId() string {
@@ -3412,7 +3534,7 @@ type PurgeReport struct {
 
 func (x *PurgeReport) Reset() {
 	*x = PurgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3546,7 @@ func (x *PurgeReport) String() string {
 func (*PurgeReport) ProtoMessage() {}
 
 func (x *PurgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3559,7 @@ func (x *PurgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeReport.ProtoReflect.Descriptor instead.
 func (*PurgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PurgeReport) GetGuid() uint64 {
@@ -3477,7 +3599,7 @@ type PoolReport struct {
 
 func (x *PoolReport) Reset() {
 	*x = PoolReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3611,7 @@ func (x *PoolReport) String() string {
 func (*PoolReport) ProtoMessage() {}
 
 func (x *PoolReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3624,7 @@ func (x *PoolReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolReport.ProtoReflect.Descriptor instead.
 func (*PoolReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PoolReport) GetName() string {
@@ -3560,7 +3682,7 @@ type SpaceShortage struct {
 
 func (x *SpaceShortage) Reset() {
 	*x = SpaceShortage{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3694,7 @@ func (x *SpaceShortage) String() string {
 func (*SpaceShortage) ProtoMessage() {}
 
 func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3707,7 @@ func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceShortage.ProtoReflect.Descriptor instead.
 func (*SpaceShortage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SpaceShortage) GetDataset() string {
@@ -3697,7 +3819,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3709,7 +3831,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3722,7 +3844,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReplicaReport) GetReplicaId() string {
@@ -4086,7 +4208,7 @@ type SnapshotList struct {
 
 func (x *SnapshotList) Reset() {
 	*x = SnapshotList{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +4220,7 @@ func (x *SnapshotList) String() string {
 func (*SnapshotList) ProtoMessage() {}
 
 func (x *SnapshotList) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4233,7 @@ func (x *SnapshotList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotList.ProtoReflect.Descriptor instead.
 func (*SnapshotList) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SnapshotList) GetSnapshots() []*ListedSnapshot {
@@ -4188,7 +4310,7 @@ type ListedSnapshot struct {
 
 func (x *ListedSnapshot) Reset() {
 	*x = ListedSnapshot{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4322,7 @@ func (x *ListedSnapshot) String() string {
 func (*ListedSnapshot) ProtoMessage() {}
 
 func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4335,7 @@ func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedSnapshot.ProtoReflect.Descriptor instead.
 func (*ListedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListedSnapshot) GetGuid() uint64 {
@@ -4280,7 +4402,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4292,7 +4414,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4305,7 +4427,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MirrorReport) GetRevision() uint64 {
@@ -4386,7 +4508,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4398,7 +4520,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4411,7 +4533,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Backlog) GetReplicaId() string {
@@ -4461,7 +4583,7 @@ type EarlyPruning struct {
 
 func (x *EarlyPruning) Reset() {
 	*x = EarlyPruning{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4473,7 +4595,7 @@ func (x *EarlyPruning) String() string {
 func (*EarlyPruning) ProtoMessage() {}
 
 func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4486,7 +4608,7 @@ func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
 func (*EarlyPruning) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
@@ -4560,14 +4682,16 @@ type InUse struct {
 	// The demotion has begun and is blocked by these processes. The share is not served meanwhile.
 	Stopping bool `protobuf:"varint,2,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	// The processes, each in the form "pid 7 (rsync)". Empty if none prevents the unmount.
-	By            []string `protobuf:"bytes,3,rep,name=by,proto3" json:"by,omitempty"`
+	By []string `protobuf:"bytes,3,rep,name=by,proto3" json:"by,omitempty"`
+	// The processes are those of ContainersAnswer.unbound. The programs that are bound to the share still run.
+	Containers    bool `protobuf:"varint,4,opt,name=containers,proto3" json:"containers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4579,7 +4703,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4592,7 +4716,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *InUse) GetOpId() string {
@@ -4616,6 +4740,13 @@ func (x *InUse) GetBy() []string {
 	return nil
 }
 
+func (x *InUse) GetContainers() bool {
+	if x != nil {
+		return x.Containers
+	}
+	return false
+}
+
 type ReportedExport struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Path        string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -4629,7 +4760,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4641,7 +4772,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4654,7 +4785,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -4702,7 +4833,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4714,7 +4845,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +4858,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -4794,7 +4925,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4806,7 +4937,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4819,7 +4950,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -4872,7 +5003,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4884,7 +5015,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4897,7 +5028,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -4967,7 +5098,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4979,7 +5110,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4992,7 +5123,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -5062,7 +5193,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5074,7 +5205,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5087,7 +5218,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -5175,7 +5306,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5318,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5331,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Endpoint) GetId() string {
@@ -5279,7 +5410,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5291,7 +5422,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5304,7 +5435,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Connections) GetShareId() string {
@@ -5332,7 +5463,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5344,7 +5475,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5357,7 +5488,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Place) GetDataset() string {
@@ -5388,7 +5519,7 @@ type CopiesQuestion struct {
 
 func (x *CopiesQuestion) Reset() {
 	*x = CopiesQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5400,7 +5531,7 @@ func (x *CopiesQuestion) String() string {
 func (*CopiesQuestion) ProtoMessage() {}
 
 func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +5544,7 @@ func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesQuestion.ProtoReflect.Descriptor instead.
 func (*CopiesQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CopiesQuestion) GetPool() string {
@@ -5448,7 +5579,7 @@ type CopiesAnswer struct {
 
 func (x *CopiesAnswer) Reset() {
 	*x = CopiesAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5460,7 +5591,7 @@ func (x *CopiesAnswer) String() string {
 func (*CopiesAnswer) ProtoMessage() {}
 
 func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5473,7 +5604,7 @@ func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesAnswer.ProtoReflect.Descriptor instead.
 func (*CopiesAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CopiesAnswer) GetCopies() []*StoredCopy {
@@ -5537,7 +5668,7 @@ type StoredCopy struct {
 
 func (x *StoredCopy) Reset() {
 	*x = StoredCopy{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5549,7 +5680,7 @@ func (x *StoredCopy) String() string {
 func (*StoredCopy) ProtoMessage() {}
 
 func (x *StoredCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5562,7 +5693,7 @@ func (x *StoredCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredCopy.ProtoReflect.Descriptor instead.
 func (*StoredCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StoredCopy) GetDataset() string {
@@ -5763,7 +5894,7 @@ type PledgeTerms struct {
 
 func (x *PledgeTerms) Reset() {
 	*x = PledgeTerms{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +5906,7 @@ func (x *PledgeTerms) String() string {
 func (*PledgeTerms) ProtoMessage() {}
 
 func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5788,7 +5919,7 @@ func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeTerms.ProtoReflect.Descriptor instead.
 func (*PledgeTerms) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PledgeTerms) GetVersion() string {
@@ -5832,7 +5963,7 @@ type PledgeOrder struct {
 
 func (x *PledgeOrder) Reset() {
 	*x = PledgeOrder{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5844,7 +5975,7 @@ func (x *PledgeOrder) String() string {
 func (*PledgeOrder) ProtoMessage() {}
 
 func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5857,7 +5988,7 @@ func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeOrder.ProtoReflect.Descriptor instead.
 func (*PledgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PledgeOrder) GetVersion() string {
@@ -5901,7 +6032,7 @@ type PledgeReport struct {
 
 func (x *PledgeReport) Reset() {
 	*x = PledgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5913,7 +6044,7 @@ func (x *PledgeReport) String() string {
 func (*PledgeReport) ProtoMessage() {}
 
 func (x *PledgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5926,7 +6057,7 @@ func (x *PledgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeReport.ProtoReflect.Descriptor instead.
 func (*PledgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PledgeReport) GetVersions() []string {
@@ -6191,7 +6322,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchanged\x129\n" +
 	"\n" +
 	"full_after\x18\xf3\x02 \x01(\v2\x19.google.protobuf.DurationR\tfullAfterB\x15\n" +
-	"\x13_peer_clock_differs\"\xdd\x03\n" +
+	"\x13_peer_clock_differs\"\x9c\x04\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -6202,9 +6333,12 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\ahistory\x18\x0e \x01(\v2\x18.tarn.v1.HistoryQuestionH\x00R\ahistory\x121\n" +
 	"\x06copies\x18\x0f \x01(\v2\x17.tarn.v1.CopiesQuestionH\x00R\x06copies\x129\n" +
 	"\aarrival\x18\x10 \x01(\v2\x1d.tarn.v1.CheckRecoveryRequestH\x00R\aarrival\x12:\n" +
-	"\tsnapshots\x18\x11 \x01(\v2\x1a.tarn.v1.SnapshotsQuestionH\x00R\tsnapshotsB\n" +
+	"\tsnapshots\x18\x11 \x01(\v2\x1a.tarn.v1.SnapshotsQuestionH\x00R\tsnapshots\x12=\n" +
 	"\n" +
-	"\bquestion\"\xed\x03\n" +
+	"containers\x18\x12 \x01(\v2\x1b.tarn.v1.ContainersQuestionH\x00R\n" +
+	"containersB\n" +
+	"\n" +
+	"\bquestion\"\xaa\x04\n" +
 	"\rInquiryAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x129\n" +
@@ -6216,7 +6350,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\ahistory\x18\x0e \x01(\v2\x16.tarn.v1.HistoryAnswerH\x00R\ahistory\x12/\n" +
 	"\x06copies\x18\x0f \x01(\v2\x15.tarn.v1.CopiesAnswerH\x00R\x06copies\x12:\n" +
 	"\aarrival\x18\x10 \x01(\v2\x1e.tarn.v1.CheckRecoveryResponseH\x00R\aarrival\x128\n" +
-	"\tsnapshots\x18\x11 \x01(\v2\x18.tarn.v1.SnapshotsAnswerH\x00R\tsnapshotsB\b\n" +
+	"\tsnapshots\x18\x11 \x01(\v2\x18.tarn.v1.SnapshotsAnswerH\x00R\tsnapshots\x12;\n" +
+	"\n" +
+	"containers\x18\x12 \x01(\v2\x19.tarn.v1.ContainersAnswerH\x00R\n" +
+	"containersB\b\n" +
 	"\x06answer\"\xa1\x01\n" +
 	"\x11RetentionQuestion\x12\x1d\n" +
 	"\n" +
@@ -6246,7 +6383,12 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"ListsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.tarn.v1.SnapshotListR\x05value:\x028\x01\"'\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.tarn.v1.SnapshotListR\x05value:\x028\x01\"3\n" +
+	"\x12ContainersQuestion\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\",\n" +
+	"\x10ContainersAnswer\x12\x18\n" +
+	"\aunbound\x18\x01 \x03(\tR\aunbound\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xbe\x03\n" +
 	"\x0eManageQuestion\x12\x18\n" +
@@ -6387,11 +6529,14 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06newest\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06newest\x12\x17\n" +
 	"\x06former\x18\xde\x02 \x01(\x05R\x06former\x12$\n" +
 	"\rquota_dataset\x18\xdf\x02 \x01(\tR\fquotaDataset\x12\x19\n" +
-	"\askipped\x18\xe0\x02 \x01(\x05R\askipped\"H\n" +
+	"\askipped\x18\xe0\x02 \x01(\x05R\askipped\"h\n" +
 	"\x05InUse\x12\x13\n" +
 	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x1a\n" +
 	"\bstopping\x18\x02 \x01(\bR\bstopping\x12\x0e\n" +
-	"\x02by\x18\x03 \x03(\tR\x02by\"\xa3\x01\n" +
+	"\x02by\x18\x03 \x03(\tR\x02by\x12\x1e\n" +
+	"\n" +
+	"containers\x18\x04 \x01(\bR\n" +
+	"containers\"\xa3\x01\n" +
 	"\x0eReportedExport\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tpreferred\x18\x02 \x01(\bR\tpreferred\x12\"\n" +
@@ -6547,7 +6692,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
 	(Squash)(0),                   // 1: tarn.v1.Squash
@@ -6579,240 +6724,244 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*HistoryAnswer)(nil),         // 27: tarn.v1.HistoryAnswer
 	(*SnapshotsQuestion)(nil),     // 28: tarn.v1.SnapshotsQuestion
 	(*SnapshotsAnswer)(nil),       // 29: tarn.v1.SnapshotsAnswer
-	(*DivergentQuestion)(nil),     // 30: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 31: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 32: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 33: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 34: tarn.v1.PoolReport
-	(*SpaceShortage)(nil),         // 35: tarn.v1.SpaceShortage
-	(*ReplicaReport)(nil),         // 36: tarn.v1.ReplicaReport
-	(*SnapshotList)(nil),          // 37: tarn.v1.SnapshotList
-	(*ListedSnapshot)(nil),        // 38: tarn.v1.ListedSnapshot
-	(*MirrorReport)(nil),          // 39: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 40: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 41: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 42: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 43: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 44: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 45: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 46: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 47: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 48: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 49: tarn.v1.Endpoint
-	(*Connections)(nil),           // 50: tarn.v1.Connections
-	(*Place)(nil),                 // 51: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 52: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 53: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 54: tarn.v1.StoredCopy
-	(*PledgeTerms)(nil),           // 55: tarn.v1.PledgeTerms
-	(*PledgeOrder)(nil),           // 56: tarn.v1.PledgeOrder
-	(*PledgeReport)(nil),          // 57: tarn.v1.PledgeReport
-	nil,                           // 58: tarn.v1.SnapshotsAnswer.ListsEntry
-	nil,                           // 59: tarn.v1.SnapshotList.AwaitedEntry
-	(*Host)(nil),                  // 60: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 61: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 62: tarn.v1.PurgeOrder
-	(Role)(0),                     // 63: tarn.v1.Role
-	(*LineageEntry)(nil),          // 64: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 65: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 66: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 67: tarn.v1.Mirror
-	(*Tree)(nil),                  // 68: tarn.v1.Tree
-	(*Offsite)(nil),               // 69: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 70: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 71: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 72: tarn.v1.MemberStay
-	(*RemovalCheck)(nil),          // 73: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 74: tarn.v1.Pin
-	(AccessLevel)(0),              // 75: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 76: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 77: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 78: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 79: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 80: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 81: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),           // 82: tarn.v1.DiskTrouble
-	(*GossipOrders)(nil),          // 83: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 84: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 85: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 86: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 87: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 88: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 89: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 90: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 91: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 92: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 93: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 94: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 95: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 96: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 97: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 98: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 99: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 100: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 101: tarn.v1.StateList
+	(*ContainersQuestion)(nil),    // 30: tarn.v1.ContainersQuestion
+	(*ContainersAnswer)(nil),      // 31: tarn.v1.ContainersAnswer
+	(*DivergentQuestion)(nil),     // 32: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 33: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 34: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 35: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 36: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 37: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 38: tarn.v1.ReplicaReport
+	(*SnapshotList)(nil),          // 39: tarn.v1.SnapshotList
+	(*ListedSnapshot)(nil),        // 40: tarn.v1.ListedSnapshot
+	(*MirrorReport)(nil),          // 41: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 42: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 43: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 44: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 45: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 46: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 47: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 48: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 49: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 50: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 51: tarn.v1.Endpoint
+	(*Connections)(nil),           // 52: tarn.v1.Connections
+	(*Place)(nil),                 // 53: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 54: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 55: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 56: tarn.v1.StoredCopy
+	(*PledgeTerms)(nil),           // 57: tarn.v1.PledgeTerms
+	(*PledgeOrder)(nil),           // 58: tarn.v1.PledgeOrder
+	(*PledgeReport)(nil),          // 59: tarn.v1.PledgeReport
+	nil,                           // 60: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 61: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 62: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 63: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 64: tarn.v1.PurgeOrder
+	(Role)(0),                     // 65: tarn.v1.Role
+	(*LineageEntry)(nil),          // 66: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 67: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 68: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 69: tarn.v1.Mirror
+	(*Tree)(nil),                  // 70: tarn.v1.Tree
+	(*Offsite)(nil),               // 71: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 72: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 73: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 74: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 75: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 76: tarn.v1.Pin
+	(AccessLevel)(0),              // 77: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 78: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 79: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 80: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 81: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 82: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 83: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),           // 84: tarn.v1.DiskTrouble
+	(*GossipOrders)(nil),          // 85: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 86: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 87: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 88: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 89: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 90: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 91: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 92: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 93: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 94: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 95: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 96: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 97: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 98: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 99: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 100: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 101: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 102: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 103: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	60,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	60,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	62,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	62,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	7,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	61,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	63,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	10,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	62,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	63,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	64,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	65,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	13,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	14,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	16,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	16,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	17,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	61,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	61,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	63,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	63,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	19,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	64,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	66,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	15,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	65,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	66,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	67,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	68,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	12,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	67,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	68,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	69,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	70,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	71,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	69,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	70,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	71,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	72,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	73,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	72,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	73,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
-	74,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	74,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	75,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	76,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
 	11,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
-	56,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
-	70,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	58,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
+	72,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
 	14,  // 33: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	66,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	70,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	68,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	72,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
 	13,  // 36: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
 	18,  // 37: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
 	1,   // 38: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	49,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	49,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	75,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	36,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	34,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	76,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	51,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	51,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	77,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	38,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	36,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	78,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
 	24,  // 45: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	77,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	78,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	33,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	79,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	70,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	70,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	50,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	80,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	81,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	79,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	80,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	35,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	81,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	72,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	72,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	52,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	82,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	83,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
 	21,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	82,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	70,  // 57: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	84,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	72,  // 57: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
 	23,  // 58: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	83,  // 59: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	85,  // 59: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
 	7,   // 60: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	50,  // 61: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	70,  // 62: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	61,  // 63: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	52,  // 61: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	72,  // 62: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	63,  // 63: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
 	25,  // 64: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	30,  // 65: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	31,  // 66: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	32,  // 67: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	32,  // 65: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	33,  // 66: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	34,  // 67: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
 	26,  // 68: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	52,  // 69: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	84,  // 70: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	54,  // 69: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	86,  // 70: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
 	28,  // 71: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	85,  // 72: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	86,  // 73: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	87,  // 74: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	88,  // 75: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	27,  // 76: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	53,  // 77: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	89,  // 78: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	29,  // 79: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	66,  // 80: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	70,  // 81: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	70,  // 82: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	90,  // 83: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	58,  // 84: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	68,  // 85: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	66,  // 86: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	66,  // 87: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	35,  // 88: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	91,  // 89: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	63,  // 90: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	70,  // 91: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	61,  // 92: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	92,  // 93: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	43,  // 94: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	93,  // 95: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	44,  // 96: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	94,  // 97: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	45,  // 98: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	45,  // 99: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	77,  // 100: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	95,  // 101: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	42,  // 102: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	96,  // 103: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	41,  // 104: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	39,  // 105: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	51,  // 106: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	97,  // 107: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	37,  // 108: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	57,  // 109: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	38,  // 110: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	59,  // 111: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	40,  // 112: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	61,  // 113: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	70,  // 114: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	70,  // 115: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	70,  // 116: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	70,  // 117: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	70,  // 118: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	47,  // 119: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	55,  // 120: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	47,  // 121: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	47,  // 122: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	61,  // 123: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	61,  // 124: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	61,  // 125: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	70,  // 126: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	54,  // 127: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	71,  // 128: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	70,  // 129: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	98,  // 130: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	70,  // 131: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	70,  // 132: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	98,  // 133: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	99,  // 134: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	70,  // 135: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	70,  // 136: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	72,  // 137: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	100, // 138: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	70,  // 139: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	13,  // 140: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	61,  // 141: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	61,  // 142: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	37,  // 143: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	101, // 144: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	5,   // 145: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 146: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	20,  // 147: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	46,  // 148: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 149: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 150: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 151: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	22,  // 152: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	48,  // 153: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 154: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	150, // [150:155] is the sub-list for method output_type
-	145, // [145:150] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	30,  // 72: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	87,  // 73: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	88,  // 74: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	89,  // 75: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	90,  // 76: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	27,  // 77: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	55,  // 78: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	91,  // 79: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	29,  // 80: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	31,  // 81: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	68,  // 82: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	72,  // 83: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	72,  // 84: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	92,  // 85: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	60,  // 86: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	70,  // 87: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	68,  // 88: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	68,  // 89: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	37,  // 90: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	93,  // 91: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	65,  // 92: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	72,  // 93: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	63,  // 94: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	94,  // 95: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	45,  // 96: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	95,  // 97: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	46,  // 98: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	96,  // 99: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	47,  // 100: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	47,  // 101: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	79,  // 102: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	97,  // 103: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	44,  // 104: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	98,  // 105: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	43,  // 106: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	41,  // 107: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	53,  // 108: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	99,  // 109: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	39,  // 110: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	59,  // 111: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	40,  // 112: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	61,  // 113: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	42,  // 114: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	63,  // 115: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	72,  // 116: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	72,  // 117: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	72,  // 118: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	72,  // 119: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	72,  // 120: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	49,  // 121: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	57,  // 122: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	49,  // 123: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	49,  // 124: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	63,  // 125: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	63,  // 126: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	63,  // 127: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	72,  // 128: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	56,  // 129: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	73,  // 130: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	72,  // 131: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	100, // 132: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	72,  // 133: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	72,  // 134: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	100, // 135: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	101, // 136: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	72,  // 137: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	72,  // 138: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	74,  // 139: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	102, // 140: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	72,  // 141: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	13,  // 142: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	63,  // 143: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	63,  // 144: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	39,  // 145: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	103, // 146: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	5,   // 147: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	8,   // 148: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	20,  // 149: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	48,  // 150: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,   // 151: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	6,   // 152: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	9,   // 153: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	22,  // 154: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	50,  // 155: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	3,   // 156: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	152, // [152:157] is the sub-list for method output_type
+	147, // [147:152] is the sub-list for method input_type
+	147, // [147:147] is the sub-list for extension type_name
+	147, // [147:147] is the sub-list for extension extendee
+	0,   // [0:147] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -6832,6 +6981,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_Copies)(nil),
 		(*Inquiry_Arrival)(nil),
 		(*Inquiry_Snapshots)(nil),
+		(*Inquiry_Containers)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[22].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
@@ -6842,16 +6992,17 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_Copies)(nil),
 		(*InquiryAnswer_Arrival)(nil),
 		(*InquiryAnswer_Snapshots)(nil),
+		(*InquiryAnswer_Containers)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[37].OneofWrappers = []any{}
-	file_tarn_v1_agent_proto_msgTypes[41].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[39].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   58,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,43 @@
+package api_test
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/google/uuid"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+func TestRevertIsRefusedBesideAContainer(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	op, member := s.Operator(), s.Member("blue")
+	host, agent := s.storage("one", "az1")
+	share := s.AddShare(member, s.AddShareType(op, "gold"), "docs")
+	s.MakeAvailable(share.GetId())
+	mounted := &tarnv1.ReplicaReport{ReplicaId: s.FSM.View().ReplicasOfShare(share.GetId())[0].GetId(), ShareId: share.GetId(), Mountpoint: "/tank/x"}
+	if _, err := agent.Report(t.Context(), &tarnv1.ReportRequest{HostId: host, SessionId: "first", Sequence: 1, Full: true, Replicas: []*tarnv1.ReplicaReport{mounted}}); err != nil {
+		t.Fatal(err)
+	}
+	var old atomic.Bool
+	s.reporting(host, agent, func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer {
+		if old.Load() {
+			return &tarnv1.InquiryAnswer{Error: "this host's agent does not know the question"}
+		}
+		return &tarnv1.InquiryAnswer{Answer: &tarnv1.InquiryAnswer_Containers{Containers: &tarnv1.ContainersAnswer{Unbound: []string{"box.service"}}}}
+	}, mounted)
+
+	revert := &tarnv1.RevertShareRequest{Id: share.GetId(), SnapshotId: uuid.NewString()}
+	if _, err := op.Shares.RevertShare(t.Context(), revert); err == nil || !strings.Contains(err.Error(), "on one, by box.service") {
+		t.Errorf("an operator gets %v", err)
+	}
+	if _, err := member.Shares.RevertShare(t.Context(), revert); err == nil || !strings.Contains(err.Error(), "containers") || strings.Contains(err.Error(), "box") {
+		t.Errorf("a member gets %v", err)
+	}
+	old.Store(true)
+	if _, err := op.Shares.RevertShare(t.Context(), revert); err == nil || strings.Contains(err.Error(), "containers") {
+		t.Errorf("an older agent causes %v, and not the error about the snapshot", err)
+	}
+}

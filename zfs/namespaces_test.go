@@ -1,0 +1,22 @@
+package zfs
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestUnitsOfAControlGroup(t *testing.T) {
+	for cgroup, want := range map[string]string{
+		"0::/app.slice/docker-1.scope\n":                                         "app.slice docker-1.scope",
+		"0::/system.slice/pod.service/libpod-payload-1\n":                        "system.slice pod.service",
+		"0::/user.slice/user-1000.slice/user@1000.service/app.slice/box.scope\n": "user.slice user-1000.slice user@1000.service",
+		"1:name=systemd:/x\n0::/_cpu.slice/a.service\n":                          "cpu.slice a.service",
+		"0::/lxc.payload.c1/system.slice/db.service\n":                           "",
+		"0::/\n": "",
+		"":       "",
+	} {
+		if got := strings.Join(unitsOf(cgroup), " "); got != want {
+			t.Errorf("%q has the units %q, want %q", cgroup, got, want)
+		}
+	}
+}
