@@ -47,6 +47,9 @@ type hostFacts struct {
 	// bootedBesideLeader is set if the host has reached a quorum of all nodes ever since its boot.
 	bootedBesideLeader bool
 	boots              int
+	// heardAt is when a leader last had certainly heard the agent. lagLostAt is when the agent last ended before the
+	// present leader may have heard it, so that nobody knows the lag of its copies.
+	heardAt, lagLostAt time.Time
 }
 
 type shareFacts struct {
@@ -102,6 +105,12 @@ func (s *service) observeHost(m *machine) {
 	f, led := s.hosts[m], s.w.isLed(m)
 	if f.process != m.host.process {
 		f.process, f.led, f.unsure = m.host.process, span{}, false
+		if f.heardAt.Before(s.nodesChanged) {
+			f.lagLostAt = time.Now()
+		}
+	}
+	if f.led.lasts(learningTime) && time.Since(s.nodesChanged) >= learningTime {
+		f.heardAt = time.Now()
 	}
 	f.bootedBesideLeader = (f.bootedBesideLeader || f.boots != m.boots) && led && len(s.w.quorum()) == len(s.w.nodes) && s.nodesChanged.Before(m.booted.Add(-time.Minute))
 	f.boots = m.boots
@@ -206,7 +215,7 @@ func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool)
 // Without a third vote it cannot: the owner may have served on alone.
 func (s *service) heirsOf(shareID string) []*machine {
 	if f := s.shares[shareID]; f != nil && s.w.cluster.hasThirdVote() && s.nodesChanged.Before(f.goneAt.Add(tick)) {
-		return f.heirs
+		return slices.DeleteFunc(slices.Clone(f.heirs), func(m *machine) bool { return !s.hosts[m].lagLostAt.Before(f.goneAt) })
 	}
 	return nil
 }

@@ -56,6 +56,9 @@ func (w *world) createCopy(args []string) error {
 		req.Offsite = &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}
 	}
 	_, err := ask(w, w.api.Replicas.CreateReplica, req)
+	if err == nil { // it may get a stream, and be removed, before the oracle looks again
+		w.oracle.service.factsOf(w.oracle.share(args[0])).hadCopy = true
+	}
 	return err
 }
 
