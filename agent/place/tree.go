@@ -204,7 +204,8 @@ func (s *Store) move(ctx context.Context, r Record, to string) error {
 	case !own.exists || own.guid != r.GUID:
 		return fmt.Errorf("%s has moved with its parent: %w", r.Dataset, zfs.ErrNotExist)
 	case there.exists:
-		return refusef("the copy cannot be renamed to %s, which exists: rename that dataset", to)
+		return refusef("the copy cannot be renamed to %s, which exists: move that dataset out of the tree on this host, with `zfs rename %s NEW-NAME`",
+			to, display.ShellWord(to))
 	}
 	if err := s.createParents(ctx, there.missing); err != nil {
 		return err

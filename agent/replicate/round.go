@@ -164,7 +164,9 @@ func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	if w.s.isTarget() { // it may get no stream, which would check both
 		w.compare, w.s.props.ask = true, true
 	}
-	w.seek, w.stale = w.seek || w.s.a.GetEstablished(), w.stale || firstStage(w.s.a, old) == outside && !w.s.isTarget()
+	// A first copy may have repeated a rename before the leader has heard of it.
+	w.seek = w.seek || w.s.a.GetEstablished() || w.s.a.GetWantedDataset() != ""
+	w.stale = w.stale || firstStage(w.s.a, old) == outside && !w.s.isTarget()
 	w.mu.Lock()
 	w.view.clock.reset()
 	w.mu.Unlock()

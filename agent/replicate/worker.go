@@ -202,7 +202,7 @@ type Worker struct {
 	exports  exportResult
 	brief    int // number of consecutive mounts that were lost soon after
 	use      usage
-	seek     bool // the dataset existed before, so search for a new name if it is missing
+	seek     bool // the dataset may have existed before, so search for a new name if it is missing
 	last     *tarnv1.ReplicaReport
 	// unfit is a snapshot for which the dataset had no room, and which the next pull offers to skip.
 	unfit zfs.GUID

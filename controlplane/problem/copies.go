@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/reconcile"
+	"tarn/controlplane/schedule"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -73,7 +74,7 @@ const noPlaceRunbook = "tarn runbook share-without-a-copy"
 // hasPlaceForCopy reports whether any host but that of r takes new replicas.
 func (t *tally) hasPlaceForCopy(r *tarnv1.Replica) bool {
 	for h := range t.View.Hosts() {
-		takes := h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED && !h.GetEvacuated()
+		takes := h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED && !h.GetEvacuated() && slices.ContainsFunc(h.GetPools(), schedule.Usable)
 		if takes && h.GetId() != r.GetHostId() && !h.GetOffsite() {
 			return true
 		}
@@ -102,7 +103,7 @@ func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarn
 		t.addProblem(f, "%s has no copy: `tarn replicate` has not finished. Run `%s` to go on.", t.shareText(s), f.command)
 	case len(copies) == 0 && !t.hasPlaceForCopy(owner):
 		f.command = noPlaceRunbook
-		t.addProblem(f, "%s has no copy, and no other host can get one. Add or enable a host: see `%s`.", t.shareText(s), f.command)
+		t.addProblem(f, "%s has no copy, and no other host can get one. Add or enable a host, or bring its pool back: see `%s`.", t.shareText(s), f.command)
 	case len(copies) == 0:
 		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))
 	case raftfsm.Mirrored(s):

@@ -130,11 +130,15 @@ func stateRefusal(e *poolEntry) string {
 	case e.host.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING:
 		return "the host is being drained: " + cmp.Or(e.host.GetDisabledReason(), "no reason given")
 	}
-	switch e.pool.GetHealth() {
-	case "", "ONLINE", "DEGRADED":
+	if Usable(e.pool) {
 		return ""
 	}
 	return "the pool is " + e.pool.GetHealth()
+}
+
+// Usable reports whether a pool is healthy enough for a new replica.
+func Usable(p *tarnv1.Pool) bool {
+	return p.GetHealth() == "" || p.GetHealth() == "ONLINE" || p.GetHealth() == "DEGRADED"
 }
 
 func (s *search) zone(e *poolEntry) string {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// These schedules have shown faults. Each is the shortest that showed its fault.
+// These schedules have shown faults. Most are shortened to the steps that the fault needs.
 
 func TestRemovedHostBootsWithAnEndedCertificate(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true}, `
@@ -217,5 +217,49 @@ func TestAgentLeavesANodeThatIsCutOffFromTheOthers(t *testing.T) {
 		0s cut n1 n2 n3
 		10s promote a s2
 		100s await
+	`)
+}
+
+func TestNoCopyIsAdvisedForAPoolThatIsGone(t *testing.T) {
+	replay(t, 103301, cluster{Shape: twoServers, Hosts: 2}, `
+		0s share a s1 readable auto
+		0s allow a 172.16.97.0/24
+		0s copy a s2
+		0s calm
+		190ms off s1 s2
+		16.87s boot
+		1.4s delete-copy a s2
+		1.8s await
+		41.85s lose-pool s2
+		12.52s drop s1 s2
+		100ms off s1
+		2.36s boot
+		60ms lose-pool s2
+		2.25s mend-links
+		13.34s deny 172.16.97.0/24
+		40ms copy a s2
+		6.5s await
+		1.3s block s1 s2
+	`)
+}
+
+func TestFirstCopyRepeatsARenameAndItsHostBoots(t *testing.T) {
+	replay(t, 15656, cluster{Shape: withWitness, Hosts: 2, FirstCopy: 20 * time.Second}, `
+		0s tree a s2 s1 auto
+		0s allow a 172.16.97.0/24
+		12.09s evacuate s2
+		5.8s deny 172.16.97.0/24
+		150ms allow a 10.242.255.0/24
+		7.46s zfs-rename a/m/n a/m/n/o
+		10ms deny 10.242.255.0/24
+		2.56s crash s2
+		17.36s zfs-rename a/m a/o
+		240ms off n1
+		4.98s off s2
+		2.3s fail-back s1
+		2s drain s1
+		2.89s lose-pool s1
+		1.57s off s1 s2
+		1.24s mend-disks
 	`)
 }

@@ -127,9 +127,9 @@ func (w *world) excludeOrphan(problem string) {
 	}
 }
 
-var unrelatedNamesake = regexp.MustCompile("replica \\S+/(\\w+) is in error: .*`zfs rename (\\S+) NEW-NAME`")
+var unrelatedNamesake = regexp.MustCompile("replica \\S+/(\\w+) (?:is in error|reports an error): .*`zfs rename (\\S+) NEW-NAME`")
 
-// renameNamesakes follows the advice about datasets that are in the way of the copies of new members.
+// renameNamesakes follows the advice about datasets that are in the way of the copies of new or renamed members.
 func (w *world) renameNamesakes() {
 	status, _ := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
 	for _, problem := range status.GetProblems() {
