@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
 	"tarn/agent/inventory"
@@ -28,6 +30,7 @@ import (
 const (
 	severTimeout = 2 * time.Second
 	fenceTimeout = 10 * time.Second
+	killTimeout  = time.Minute
 )
 
 // RunDeadman is the main function of the dead-man process, which Config.DeadmanCommand starts. It
@@ -51,7 +54,7 @@ type fencer struct {
 func newFencer(dir string) fencer {
 	return fencer{
 		dir: dir, recorded: place.Recorded, locate: currentName, sever: endpoint.NewSeverer(dir).Sever, dataset: fenceDataset, newcomers: fenceNewcomers,
-		kill: func(ctx context.Context, replica string) error { return units.OfHost().Kill(ctx, replica) },
+		kill: lasting(units.OfHost().Kill),
 	}
 }
 
@@ -112,6 +115,25 @@ func (f fencer) fenceStorage(t lease.Target, doubt bool) error {
 		steps = append(steps, func() error { return f.fenceIfRenamed(t) })
 	}
 	return together(steps...)
+}
+
+// lasting lets a kill go on after its attempt has timed out, and the next attempt waits for the same one. It takes several
+// calls of systemctl, so on a slow host attempts that each began anew would never get as far as the signal.
+func lasting(kill func(ctx context.Context, replica string) error) func(context.Context, string) error {
+	var running singleflight.Group
+	return func(ctx context.Context, replica string) error {
+		ended := running.DoChan(replica, func() (any, error) {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
+			defer cancel()
+			return nil, kill(ctx, replica)
+		})
+		select {
+		case result := <-ended:
+			return result.Err
+		case <-ctx.Done():
+			return fmt.Errorf("the bound programs are not killed yet: %w", ctx.Err())
+		}
+	}
 }
 
 // inTime runs a step with severTimeout.

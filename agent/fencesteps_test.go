@@ -106,3 +106,21 @@ func checkFence(t *testing.T, s *troubledSteps, shares int) {
 		}
 	}
 }
+
+func TestSlowKillOutlastsItsAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begun := time.Now()
+		kill := lasting(func(ctx context.Context, _ string) error {
+			select {
+			case <-time.After(5 * severTimeout / 2):
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		})
+		for attempt, done := range []bool{false, false, true} {
+			if err := inTime(func(ctx context.Context) error { return kill(ctx, "r1") }); (err == nil) != done {
+				t.Errorf("attempt %d, after %s: %v", attempt, time.Since(begun), err)
+			}
+		}
+	})
+}
