@@ -42,6 +42,10 @@ func (w *Worker) lookForContainers(ctx context.Context) {
 		last.op, last.labels = "", nil
 		return
 	}
+	if last.op != op { // a leader that hears nothing takes the agent for an old one, and goes on after a few seconds
+		w.use.found, w.use.at = &tarnv1.InUse{OpId: op, By: []string{"tarn's search for containers"}}, time.Time{}
+		w.report()
+	}
 	if last.op != op || len(last.labels) > 0 && time.Since(last.at) >= useEvery {
 		ctx, cancel := w.untilNewRole(ctx)
 		defer cancel()
@@ -88,7 +92,7 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	case w.s.target.lingers:
 		use.By = append(use.By, "the agent, which lists the group's datasets")
 	case w.s.targetMayRun():
-		use.By = append(use.By, "the share's systemd target, which is stopping with any units that are bound to it")
+		use.By = append(use.By, "the share's systemd target or a unit that is bound to it")
 	}
 	if stopping && len(use.By) == 0 {
 		use.By = []string{unseenUser}

@@ -14,15 +14,16 @@ import (
 	"tarn/raftfsm"
 )
 
-// containersPatience is longer than the time between a host's reports, and shorter than one attempt of a client.
-const containersPatience = 8 * time.Second
+// deletionPatience is longer than the time between a host's reports, and shorter than a client's attempt at a deletion.
+const deletionPatience = 8 * time.Second
 
 // containerCheck refuses to stop a replica that a container would keep open, so that the change could not end. It belongs
 // to one request, and asks the host only once.
 type containerCheck struct {
 	*core
-	asked   bool
-	unbound []string
+	patience time.Duration
+	asked    bool
+	unbound  []string
 }
 
 // beforeStop lets the change go on if the host does not answer: ZFS destroys nothing that is still mounted.
@@ -33,7 +34,7 @@ func (c *containerCheck) beforeStop(ctx context.Context, v *raftfsm.View, r *tar
 	}
 	if !c.asked {
 		question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Containers{Containers: &tarnv1.ContainersQuestion{ReplicaId: r.GetId()}}}
-		answer, _ := c.inquire(ctx, v, r.GetHostId(), question, durationpb.New(containersPatience))
+		answer, _ := c.inquire(ctx, v, r.GetHostId(), question, durationpb.New(c.patience))
 		c.asked, c.unbound = true, answer.GetContainers().GetUnbound()
 	}
 	switch {

@@ -242,7 +242,7 @@ func (s *shares) UnsetShareMetadata(ctx context.Context, req *tarnv1.UnsetMetada
 
 // DeleteShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) DeleteShare(ctx context.Context, req *tarnv1.DeleteShareRequest) (*tarnv1.Empty, error) {
-	who, containers := gate.From(ctx), containerCheck{core: s.core}
+	who, containers := gate.From(ctx), containerCheck{core: s.core, patience: deletionPatience}
 	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		share, err := who.Share(v, req.GetId())
 		if owner, ok := v.Replica(share.GetFencing().GetOwnerReplicaId()); ok && !req.GetForce() && v.CheckMethod("DeleteShare", "id", share) == nil {
@@ -283,7 +283,7 @@ func (s *shares) RestoreShare(ctx context.Context, req *tarnv1.GetRequest) (*tar
 // RevertShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest) (*tarnv1.Share, error) {
 	who, past, whole := gate.From(ctx), s.finder(ctx, req.GetId(), req), s.finder(ctx, req.GetId(), allStates)
-	containers := containerCheck{core: s.core}
+	containers := containerCheck{core: s.core, patience: finderPatience}
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
 		share, err := who.Share(v, req.GetId())

@@ -311,6 +311,8 @@ func pollWait(msg any) time.Duration {
 	switch msg.(type) {
 	case *tarnv1.RecoverSharesRequest, *tarnv1.CheckRecoveryRequest:
 		return 5 * time.Minute // a host lists all its snapshots, and another examines the datasets
+	case *tarnv1.RevertShareRequest:
+		return pastWait // also without a time, its host looks for containers
 	}
 	if past, ok := msg.(interface{ GetAt() *timestamppb.Timestamp }); ok && past.GetAt() != nil {
 		return pastWait
