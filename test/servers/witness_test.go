@@ -5,9 +5,7 @@ func (s *site) withWitness() {
 	const page = "start/install.md"
 	s.step("witness", func() {
 		s.sh(client, install)
-		s.types(s1, page, "tarn setup --invite")
-		s.types(client, page, "tarn setup --join TOKEN --witness")
-		s.until(s1, `tarn check && ! grep -r '"Standing":true' /var/lib/tarn-agent/rights`)
+		s.joinWitness()
 	})
 	s.step("lease", func() {
 		w := s.writeAll()
@@ -34,4 +32,12 @@ func (s *site) withWitness() {
 		s.until(s2, "touch /tank/home/after")
 		s.says(s.until(client, "mkdir -p /mnt/new; mountpoint -q /mnt/new || mount -t nfs -o nosharecache 192.0.2.200:/home /mnt/new; cat /mnt/new/before"), "before")
 	})
+}
+
+// joinWitness makes the client the witness, and waits until s1 has leases.
+func (s *site) joinWitness() {
+	const page = "start/install.md"
+	s.types(s1, page, "tarn setup --invite")
+	s.types(client, page, "tarn setup --join TOKEN --witness")
+	s.until(s1, `tarn check && ! grep -r '"Standing":true' /var/lib/tarn-agent/rights`)
 }

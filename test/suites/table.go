@@ -79,6 +79,7 @@ var suites = []suite{
 	servers("clients", "TestClientsWait"),
 	servers("upgrade", "TestUpgrade"),
 	servers("tree", "TestTree"),
+	servers("containers", "TestContainers"),
 	servers("pools", "TestPools"),
 	servers("backup", "TestBackup"),
 	servers("years", "TestYears"),
