@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"tarn/zfs"
@@ -26,6 +27,8 @@ import (
 type Targets struct {
 	// Dir holds the links.
 	Dir string
+	// cgroups is the root of systemd's control groups.
+	cgroups string
 }
 
 // linkDir is named in tarn-share@.target, too.
@@ -35,7 +38,7 @@ const linkDir = "/run/tarn-shares"
 func OfHost() Targets {
 	for _, dir := range []string{"/etc", "/usr/local/lib", "/usr/lib", "/lib"} {
 		if _, err := os.Stat(dir + "/systemd/system/tarn-share@.target"); err == nil && os.Getenv("INVOCATION_ID") != "" {
-			return Targets{Dir: linkDir}
+			return Targets{Dir: linkDir, cgroups: cgroupRoot}
 		}
 	}
 	return Targets{}
@@ -142,16 +145,22 @@ func checkStopped(ctx context.Context, name string) error {
 	return &zfs.Error{Op: "stop", Object: name, Class: zfs.ErrBusy, Text: "the units that are bound to it are still stopping"}
 }
 
-// Kill stops a replica's target, and kills all processes of the units that are bound to it.
+// Kill stops a replica's target, and kills all processes of the units that are bound to it. Each answer of a loaded
+// systemd takes seconds, so a unit is killed as soon as it is named.
 func (t Targets) Kill(ctx context.Context, replica string) error {
 	instance := t.instanceOf(replica)
 	if instance == "" {
 		return nil
 	}
-	// The stop comes first, so that systemd does not restart the killed units.
 	unlinked := remove(filepath.Join(t.Dir, instance))
-	_, stopped := systemctl(ctx, "stop", "--no-block", unit(instance))
-	running, err := runningBelow(ctx, unit(instance))
+	var stopped error
+	var stopping sync.WaitGroup
+	stopping.Go(func() { _, stopped = systemctl(ctx, "stop", "--no-block", unit(instance)) })
+	running, err := runningBelow(ctx, unit(instance), func(names []string) {
+		stopping.Wait() // otherwise systemd would restart the killed units
+		killGroups(t.cgroups, names)
+	})
+	stopping.Wait()
 	if len(running) > 0 {
 		_, err = systemctl(ctx, append([]string{"kill", "--signal=KILL"}, running...)...)
 	}
@@ -167,7 +176,7 @@ func (t Targets) Unbound(ctx context.Context, replica string, mountpoints []stri
 func (t Targets) withoutBound(ctx context.Context, replica string, all []zfs.Container) (labels []string, err error) {
 	var bound []string
 	if instance := t.instanceOf(replica); instance != "" && len(all) > 0 {
-		if bound, err = runningBelow(ctx, unit(instance)); err != nil {
+		if bound, err = runningBelow(ctx, unit(instance), func([]string) {}); err != nil {
 			return nil, err
 		}
 	}
@@ -180,7 +189,8 @@ func (t Targets) withoutBound(ctx context.Context, replica string, all []zfs.Con
 }
 
 // runningBelow returns the services, scopes and slices that run, and that stop with a unit by BindsTo= or PartOf=.
-func runningBelow(ctx context.Context, top string) (running []string, err error) {
+// It tells found of the units that each answer of systemd names, whether they run or not.
+func runningBelow(ctx context.Context, top string, found func(names []string)) (running []string, err error) {
 	for seen, next := []string{top}, []string{top}; len(next) > 0; {
 		out, err := systemctl(ctx, append([]string{"show", "--property=Id,ActiveState,BoundBy,ConsistsOf"}, next...)...)
 		if err != nil {
@@ -199,6 +209,7 @@ func runningBelow(ctx context.Context, top string) (running []string, err error)
 				}
 			}
 		}
+		found(next)
 	}
 	return running, nil
 }

@@ -17,7 +17,7 @@ func scripted(t *testing.T) (Targets, string) {
 shift; printf '%s\n' "$*" >>` + dir + `/calls
 case "$*" in
 show*target) printf '%s\n' Id=t.target ActiveState=active 'BoundBy=db.service app.slice "a\\x2db.service"' ;;
-show*db.service*) printf '%s\n' Id=db.service ActiveState=deactivating ConsistsOf=db.service '' Id=app.slice ActiveState=active '' 'Id=a\x2db.service' ActiveState=failed ;;
+show*db.service*) test ! -e ` + dir + `/one-answer && printf '%s\n' Id=db.service ActiveState=deactivating ConsistsOf=db.service '' Id=app.slice ActiveState=active '' 'Id=a\x2db.service' ActiveState=failed ;;
 esac`
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	if err := os.WriteFile(filepath.Join(dir, "systemctl"), []byte(script), 0o755); err != nil {
@@ -56,7 +56,34 @@ func TestTargetsFollowTheirReplicas(t *testing.T) {
 		"start --no-block tarn-share@my-db.target", "is-active tarn-share@my-db.target", "stop tarn-share@my-db.target", "start --no-block " + renamed,
 		"stop --no-block " + renamed, show + renamed, show + `db.service app.slice a\x2db.service`, "kill --signal=KILL db.service app.slice", "",
 	}, "\n")
-	if err != nil || string(calls) != want {
+	stop := "stop --no-block " + renamed + "\n" // it runs beside the first question
+	if calls := strings.Replace(string(calls), show+renamed+"\n"+stop, stop+show+renamed+"\n", 1); err != nil || calls != want {
 		t.Errorf("%v; the calls are\n%s\nwant\n%s", err, calls, want)
+	}
+}
+
+func TestBoundUnitsDieAtTheFirstAnswer(t *testing.T) {
+	targets, dir := scripted(t)
+	targets.cgroups = filepath.Join(dir, "cgroup")
+	want := map[string]string{
+		"app.slice": "1", "system.slice/db.service": "1", "system.slice/other.service": "", "system.slice": "",
+		"user.slice/user@0.service/app.slice": "",
+	}
+	for group := range want {
+		at := filepath.Join(targets.cgroups, group)
+		if err := errors.Join(os.MkdirAll(at, 0o755), os.WriteFile(at+"/cgroup.kill", nil, 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(targets.Start(t.Context(), "r1", "db"), os.WriteFile(dir+"/one-answer", nil, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	if err := targets.Kill(t.Context(), "r1"); err == nil {
+		t.Error("the failure of the second question is not reported")
+	}
+	for group, written := range want {
+		if got, _ := os.ReadFile(filepath.Join(targets.cgroups, group, "cgroup.kill")); string(got) != written {
+			t.Errorf("%s got %q, want %q", group, got, written)
+		}
 	}
 }
