@@ -194,30 +194,44 @@ func (k *Kernel) enforce(ctx context.Context, mountpoint string, entries []kerne
 			gone = append(gone, exportArgument(client, mountpoint))
 		}
 	}
-	// Revoke access before granting any. Do so even while the server is down, because its start would
-	// restore the old entries.
 	slices.Sort(gone)
-	if err := errors.Join(k.exportfsEach(ctx, []string{"-u"}, gone), table.checkCrossmnt(mountpoint), k.checkRunning()); err != nil {
-		return err
-	}
 	byOptions := map[string][]string{}
 	for _, e := range entries {
 		if options, ok := have[e.client]; !ok || !e.inForce(options) {
 			byOptions[e.options] = append(byOptions[e.options], exportArgument(e.client, mountpoint))
 		}
 	}
-	for options, clients := range byOptions {
-		if err := k.exportfsEach(ctx, []string{"-i", "-o", options}, clients); err != nil {
-			return err
+	// Access is revoked even while the server is down, because its start would restore the old entries.
+	revoke := func() error { return k.exportfsEach(ctx, []string{"-u"}, gone) }
+	switch obstacle := errors.Join(table.checkCrossmnt(mountpoint), k.checkRunning()); {
+	case obstacle != nil:
+		return errors.Join(revoke(), obstacle)
+	case len(gone) == 0 && len(byOptions) == 0:
+		return nil
+	case len(gone) == len(have): // after nfs-utils 2.9.1, a path that loses its last entry loses its NFSv4 state
+		err = errors.Join(k.grant(ctx, byOptions), revoke())
+	default:
+		if err = revoke(); err == nil {
+			err = k.grant(ctx, byOptions)
 		}
 	}
-	if len(gone) == 0 && len(byOptions) == 0 {
-		return nil
+	if err != nil {
+		return err
 	}
 	if table, err = k.etab(); err != nil {
 		return err
 	}
 	return k.verify(table, mountpoint, entries)
+}
+
+// grant exports to clients, which are listed by their options.
+func (k *Kernel) grant(ctx context.Context, byOptions map[string][]string) error {
+	for options, clients := range byOptions {
+		if err := k.exportfsEach(ctx, []string{"-i", "-o", options}, clients); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (k *Kernel) verify(table etab, mountpoint string, entries []kernelEntry) error {

@@ -66,6 +66,9 @@ func fakeExportfs(etab string, args []string) error {
 			added = append(added, key+options+")\n")
 		}
 	}
+	if remove && len(lines) == 0 {
+		_ = os.WriteFile(etab+".emptied", nil, 0o600) // the test looks for it
+	}
 	return os.WriteFile(etab, []byte(strings.Join(append(added, lines...), "")), 0o600)
 }
 
@@ -154,6 +157,16 @@ func TestKernelTellsExportfsWhatChanged(t *testing.T) {
 	}
 	if all, _ := k.List(t.Context()); len(all) != 0 {
 		t.Errorf("table after removal is %v", all)
+	}
+}
+
+func TestKernelKeepsAnEntryWhileAllChange(t *testing.T) {
+	k := newFakeServer(t)
+	mustApply(t, k, aMount, exportsOf(shareFSID, rule("1", "10.0.0.0/8", rw)), false)
+	mustApply(t, k, aMount, exportsOf(shareFSID, rule("1", "10.0.0.0/8", rw), rule("2", "10.1.0.0/16", ro)), false)
+	mustApply(t, k, aMount, exportsOf(shareFSID, rule("3", "192.0.2.0/24", rw)), false)
+	if _, err := os.Stat(k.etab + ".emptied"); err == nil || strings.Count(k.read(t), "\n") != 1 {
+		t.Errorf("the path was without an entry: %t; etab is\n%s", err == nil, k.read(t))
 	}
 }
 
