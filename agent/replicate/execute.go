@@ -181,6 +181,9 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		ds.ReadOnly = a.kind == doReadOnly
 		// zfs-fuse counts the last written bytes only with the next transaction group, for which this has waited.
 		w.stale = w.stale || ds.ReadOnly && w.s.f.marks.Role == inventory.RolePrimary && w.s.a.GetRole() != tarnv1.Role_ROLE_FENCED
+		if a.kind == doWritable {
+			return w.checkMountWritable(ctx)
+		}
 	case doMark:
 		return w.mark(ctx, a)
 	case doKeepFlags:
@@ -218,6 +221,9 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 	}
 	f.marks, f.received, f.ds.ReadOnly = m, received, a.readOnly || f.ds.ReadOnly && !a.writable
 	w.s.touched = w.s.touched || demotes(w.s.a) // the count of written bytes is certain only after a transaction group
+	if a.writable {
+		return w.checkMountWritable(ctx)
+	}
 	return nil
 }
 

@@ -77,3 +77,17 @@ func (w *Worker) unblockMount(ctx context.Context) error {
 	w.log.Warn("somebody has changed what keeps the dataset from being mounted: it is put right", "dataset", w.l.dataset(), "set", props)
 	return w.cfg.Engine.Set(ctx, w.l.dataset(), props)
 }
+
+// checkMountWritable follows a change to readonly=off. zfs set can succeed without its remount, and zfs get then shows
+// the option of the mount. A mount in the wrong place is replaced anyway.
+func (w *Worker) checkMountWritable(ctx context.Context) error {
+	ds := w.s.f.ds
+	if !ds.Mounted || w.s.f.astray || w.s.misplaced() {
+		return nil
+	}
+	props, err := w.cfg.Engine.Get(ctx, ds.Name, zfs.PropReadOnly)
+	if ds.ReadOnly = err != nil || props[zfs.PropReadOnly].Value == on; err != nil || !ds.ReadOnly {
+		return err
+	}
+	return &zfs.Error{Op: "remount", Object: ds.Name, Class: zfs.ErrBusy, Text: "its mount is still read-only"}
+}

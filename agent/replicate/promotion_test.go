@@ -1,6 +1,8 @@
 package replicate
 
 import (
+	"context"
+	"maps"
 	"testing"
 
 	"tarn/zfs"
@@ -41,4 +43,25 @@ func TestLastWriteIsSentAlthoughTheHeadMayBeReused(t *testing.T) {
 	a.write("last\n")
 	c.activate(b, a, 2, c.demote(a, b, 1))
 	c.reads(b, b.dataset(), "last\n")
+}
+
+// remountsOnlyAlone is a storage whose mounts stay read-only if readonly is not the only property that is set.
+type remountsOnlyAlone struct{ testStorage }
+
+func (s remountsOnlyAlone) Set(ctx context.Context, name string, props map[string]string) error {
+	if d, _ := s.Dataset(ctx, name); d.Mounted && props[zfs.PropReadOnly] == off && len(props) > 1 {
+		props = maps.Clone(props)
+		delete(props, zfs.PropReadOnly)
+	}
+	return s.testStorage.Set(ctx, name, props)
+}
+
+func TestWritableIsReportedOnlyOfAWritableMount(t *testing.T) {
+	c, a, b := pairOn(t, func(t *testing.T, i int) testStorage { return remountsOnlyAlone{inMemory(t, i)} })
+	c.until("in sync", inSync(a, b))
+	c.until("the copy is exported", func() bool { _, ok := b.exported(); return ok })
+	c.activate(b, a, 2, c.demote(a, b, 1))
+	if d, err := b.fs.Dataset(t.Context(), b.dataset()); err != nil || d.ReadOnly {
+		t.Errorf("it is reported as writable, and is read-only: %v", err)
+	}
 }
