@@ -91,21 +91,51 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 	return req, target, err
 }
 
-// await waits for the end of a revert. It fails if the epoch changed meanwhile, because a failover may
-// have undone the revert.
+// await waits for the end of a revert. It fails if the epoch of the share or of a member changed meanwhile, because a
+// cancellation or a failover may have undone the revert.
 func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarnv1.Share, error) {
 	a.SetPending("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
 	a.held = blockingHost{share: s.GetId(), by: isActive}
-	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
-	switch {
-	case err != nil:
-	case end.GetFencing().GetEpoch() != s.GetFencing().GetEpoch():
-		err = fail(exitFailure, "the revert was cancelled or interrupted, and share %s may have the data from before", c.Share).
-			next("`tarn message list --resource %s` says which; then repeat the command", s.GetId())
-	case s.GetGroupId() != "":
-		err = a.awaitMembers(ctx, c.waitFlags, s.GetGroupId())
+	before, err := a.withMembers(ctx, s)
+	if err != nil {
+		return s, err
 	}
-	return end, err
+	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
+	if err == nil {
+		err = checkReverted([]*tarnv1.Share{s}, []*tarnv1.Share{end})
+	}
+	if err != nil || s.GetGroupId() == "" {
+		return end, err
+	}
+	if err := a.awaitMembers(ctx, c.waitFlags, s.GetGroupId()); err != nil {
+		return end, err
+	}
+	after, err := a.withMembers(ctx, end)
+	return end, cmp.Or(err, checkReverted(before, after))
+}
+
+// withMembers returns the shares of a group, or the share alone if it is no group.
+func (a *app) withMembers(ctx context.Context, s *tarnv1.Share) ([]*tarnv1.Share, error) {
+	if s.GetTree() == nil {
+		return []*tarnv1.Share{s}, nil
+	}
+	return a.members(ctx, s)
+}
+
+// checkReverted compares the shares at the start of a revert with those at its end.
+func checkReverted(before, after []*tarnv1.Share) error {
+	epochs := map[string]uint64{}
+	for _, s := range before {
+		epochs[s.GetId()] = s.GetFencing().GetEpoch()
+	}
+	for _, s := range after {
+		if epoch, known := epochs[s.GetId()]; known && epoch != s.GetFencing().GetEpoch() {
+			name := command.Printable(cmp.Or(s.GetName(), s.GetId()))
+			return fail(exitFailure, "the revert was cancelled or interrupted, and share %s may have the data from before", name).
+				next("`tarn message list --resource %s` says which; then repeat the command", s.GetId())
+		}
+	}
+	return nil
 }
 
 // revertedTo returns the time of the state to which a member went back with its group's last revert, if it did.
