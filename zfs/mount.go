@@ -108,10 +108,7 @@ func (h *Host) checkReleased(ctx context.Context, name string) error {
 			return nil //nolint:nilerr // it is gone
 		}
 		if time.Since(begun) > time.Second {
-			return &Error{
-				Op: "unmount", Object: name, Class: ErrBusy, Text: "it is not in the tree of files, but the kernel still has it open",
-				Next: "somebody has files open on a detached mount, or it is mounted in another mount namespace (a container, a service with private mounts)",
-			}
+			return stillOpen(name, otherNamespaces())
 		}
 		select {
 		case <-ctx.Done():

@@ -83,6 +83,21 @@ func namespaceHolders(own mounts.Table, others []namespace, device string) (labe
 	return labels
 }
 
+// stillOpen returns the error for a dataset that the kernel has open after its unmount here.
+func stillOpen(dataset string, others []namespace) error {
+	var labels []string
+	for _, ns := range others {
+		if list := zfsMounts(ns.table, func(m *mounts.Mount) bool { return m.Source == dataset }); len(list) > 0 {
+			labels = append(labels, newContainer(ns.pid, list[0].dir).Label)
+		}
+	}
+	next := "somebody has files open on a detached mount, or it is mounted in another mount namespace (a container, a service with private mounts)"
+	if len(labels) > 0 {
+		next = "end or restart " + strings.Join(labels, ", ")
+	}
+	return &Error{Op: "unmount", Object: dataset, Class: ErrBusy, Text: "it is not in the tree of files, but the kernel still has it open", Next: next}
+}
+
 func newContainer(pid int, dir string) Container {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // the process may be ending
 	c := Container{Label: processLabel(pid), Units: unitsOf(string(text))}

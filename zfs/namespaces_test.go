@@ -1,8 +1,11 @@
 package zfs
 
 import (
+	"errors"
 	"strings"
 	"testing"
+
+	"tarn/internal/mounts"
 )
 
 func TestUnitsOfAControlGroup(t *testing.T) {
@@ -18,5 +21,15 @@ func TestUnitsOfAControlGroup(t *testing.T) {
 		if got := strings.Join(unitsOf(cgroup), " "); got != want {
 			t.Errorf("%q has the units %q, want %q", cgroup, got, want)
 		}
+	}
+}
+
+func TestAnOpenDatasetNamesItsContainers(t *testing.T) {
+	others := []namespace{
+		{pid: 1 << 30, table: mounts.Parse("7 1 0:40 / /data rw - zfs tank/a rw\n")},
+		{pid: 1<<30 + 1, table: mounts.Parse("8 1 0:41 / /other rw - zfs tank/b rw\n")},
+	}
+	if err := stillOpen("tank/a", others); !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), `"/data"`) || strings.Contains(err.Error(), "/other") {
+		t.Errorf("the error is %v", err)
 	}
 }
