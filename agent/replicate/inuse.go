@@ -90,7 +90,7 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	}
 	switch {
 	case w.s.target.lingers:
-		use.By = append(use.By, "the agent, which lists the group's datasets")
+		use.By = append(use.By, "the agent's listing of the group's datasets")
 	case w.s.targetMayRun():
 		use.By = append(use.By, "the share's systemd target or a unit that is bound to it")
 	}

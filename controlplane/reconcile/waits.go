@@ -77,7 +77,7 @@ func (r *round) whyNotReady(s *shareFacts, target *tarnv1.Replica, detail bool) 
 	case by != "" && r.caughtUp(s, target):
 		w := Wait{tarnv1.WaitReason_WAIT_REASON_OPEN_FILES, "files of the share to be closed on the host of the active replica"}
 		if detail {
-			w.Text += ", which " + by + " has open"
+			w.Text += ", where it is in use by " + by
 		}
 		return w
 	case !looked && r.caughtUp(s, target):
