@@ -74,8 +74,9 @@ const noPlaceRunbook = "tarn runbook share-without-a-copy"
 // hasPlaceForCopy reports whether any host but that of r takes new replicas.
 func (t *tally) hasPlaceForCopy(r *tarnv1.Replica) bool {
 	for h := range t.View.Hosts() {
-		takes := h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED && !h.GetEvacuated() && slices.ContainsFunc(h.GetPools(), schedule.Usable)
-		if takes && h.GetId() != r.GetHostId() && !h.GetOffsite() {
+		enabled := h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED && !h.GetEvacuated()
+		another := h.GetId() != r.GetHostId() && !h.GetOffsite()
+		if enabled && another && slices.ContainsFunc(h.GetPools(), schedule.Usable) {
 			return true
 		}
 	}

@@ -21,7 +21,8 @@ func forThisSystem(advice string) string {
 // Purge returns the command that removes the package with tarn's configuration and certificates. rpm has no purge.
 func Purge() string {
 	if usesRPM() {
-		return "rpm -e tarn && find " + ConfigDir + " " + NodeDir + " " + AgentDir + " /var/lib/tarn-helper -mindepth 1 -maxdepth 1 ! -name keys -exec rm -r --one-file-system {} +"
+		dirs := ConfigDir + " " + NodeDir + " " + AgentDir + " /var/lib/tarn-helper"
+		return "rpm -e tarn && find " + dirs + " -mindepth 1 -maxdepth 1 ! -name keys -exec rm -r --one-file-system {} +"
 	}
 	return "apt purge tarn"
 }
