@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"tarn/agent/inventory"
@@ -77,27 +78,41 @@ func (w *Worker) Snapshots(ctx context.Context, newer zfs.History) *tarnv1.Snaps
 	if versions == nil {
 		return nil
 	}
+	w.findRepeats(ctx, newer)
 	present := map[string]bool{}
 	for _, v := range newer {
 		present[v.Name] = true
 	}
 	list := w.pruner.List(a, slices.DeleteFunc(slices.Clone(*versions), func(v zfs.Version) bool { return !present[v.Name] }))
-	list.ForeignChild, list.HeldSnapshot = w.foreignChild(ctx, a, lookAgain), w.heldSnapshot(ctx, newer)
+	child := w.foreignChild(ctx, a, lookAgain)
+	list.ForeignChild, list.ForeignChildrenEmpty, list.HeldSnapshot = child.name, child.allEmpty, w.heldSnapshot(ctx, newer)
 	return list
 }
 
-// foreignChild returns SnapshotList.foreign_child. If the listing fails it finds none: ZFS destroys no parent anyway.
-func (w *Worker) foreignChild(ctx context.Context, a *tarnv1.Assignment, maxAge time.Duration) string {
+// foreignChild is a dataset below a replica that is no replica itself.
+type foreignChild struct {
+	name string
+	// allEmpty means that it, and all others of its kind, are containers without files.
+	allEmpty bool
+}
+
+// foreignChild prefers one that may have data. If the listing fails it finds none: ZFS destroys no parent anyway.
+func (w *Worker) foreignChild(ctx context.Context, a *tarnv1.Assignment, maxAge time.Duration) (found foreignChild) {
 	seen, err := w.cfg.Inventory.Datasets(ctx, maxAge, strings.TrimSuffix(w.Dataset(), "/"+a.GetMemberName()))
 	if err != nil || seen.Replica(w.cfg.ReplicaID, w.Dataset()) == nil {
-		return ""
+		return found
 	}
+	empty := sync.OnceValues(func() (zfs.Dataset, error) { return w.cfg.Engine.Dataset(ctx, w.l.root()) })
 	for _, d := range seen.Below(w.Dataset()) {
-		if d.Local(naming.MarkReplica) == "" && d.Local(naming.MarkContainer) == "" {
-			return d.Name
+		if d.Local(naming.MarkReplica) != "" || d.Local(naming.MarkContainer) != "" {
+			continue
 		}
+		if like, err := empty(); err != nil || !inventory.IsContainer(d) || inventory.MayHaveFiles(d, like.Referenced) {
+			return foreignChild{name: d.Name}
+		}
+		found = foreignChild{name: d.Name, allEmpty: true}
 	}
-	return ""
+	return found
 }
 
 // heldSnapshot returns SnapshotList.held_snapshot. If the listing fails it finds none: ZFS destroys no held snapshot anyway.
@@ -116,9 +131,19 @@ func (w *Worker) heldSnapshot(ctx context.Context, versions zfs.History) string 
 	return ""
 }
 
-// lookForObstacles updates the foreign child and the held snapshot of a copy that may be removed.
+// findRepeats prepares the list. A snapshot that cannot be compared is listed as a state of its own.
+func (w *Worker) findRepeats(ctx context.Context, versions zfs.History) {
+	if err := w.pruner.FindRepeats(ctx, w.cfg.Engine, versions); err != nil {
+		w.log.Debug("snapshots not compared", "err", err)
+	}
+}
+
+// lookForObstacles updates the repeats, the foreign child and the held snapshot of a copy that may be removed.
 func (w *Worker) lookForObstacles(ctx context.Context) {
-	if w.s.foreignChild, w.s.heldSnapshot = "", ""; w.s.a.GetListStates() && w.s.following() && w.s.a.GetOpId() == "" {
+	if w.s.a.GetListStates() && w.s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE && w.s.a.GetOpId() == "" {
+		w.findRepeats(ctx, w.s.f.versions)
+	}
+	if w.s.foreignChild, w.s.heldSnapshot = (foreignChild{}), ""; w.s.a.GetListStates() && w.s.following() && w.s.a.GetOpId() == "" {
 		w.s.foreignChild, w.s.heldSnapshot = w.foreignChild(ctx, w.s.a, maintainEvery/2), w.heldSnapshot(ctx, w.s.f.versions)
 	}
 }
@@ -130,7 +155,7 @@ func (w *Worker) snapshotList() *tarnv1.SnapshotList {
 		return nil
 	}
 	list := w.pruner.List(s.a, *versions)
-	list.Round, list.Challenge, list.OtherData, list.ForeignChild = s.a.GetListRound(), s.challenge.number, s.challenge.otherData, s.foreignChild
-	list.HeldSnapshot = s.heldSnapshot
+	list.Round, list.Challenge, list.OtherData = s.a.GetListRound(), s.challenge.number, s.challenge.otherData
+	list.ForeignChild, list.ForeignChildrenEmpty, list.HeldSnapshot = s.foreignChild.name, s.foreignChild.allEmpty, s.heldSnapshot
 	return list
 }

@@ -141,8 +141,9 @@ type episode struct {
 	// untied means that tarn's holds have been removed from the dataset that is being given back.
 	untied bool
 	// These are for the SnapshotList.
-	challenge                  challenge
-	foreignChild, heldSnapshot string
+	challenge    challenge
+	foreignChild foreignChild
+	heldSnapshot string
 }
 
 // startsEpisode reports whether the assignment a, following old, begins a new episode.

@@ -29,7 +29,7 @@ func (p *Pruner) List(a *tarnv1.Assignment, versions zfs.History) *tarnv1.Snapsh
 			continue
 		}
 		s := &tarnv1.ListedSnapshot{Guid: uint64(v.GUID), TakenAt: v.Creation.Unix()}
-		if !naming.IsReplication(v.Name) || strings.HasPrefix(v.Name, naming.RetiredPrefix) {
+		if !isPeriodic(v.Name) {
 			s.Name = v.Name
 		}
 		if len(in.ownerReasons(v)) > 0 {
@@ -38,6 +38,9 @@ func (p *Pruner) List(a *tarnv1.Assignment, versions zfs.History) *tarnv1.Snapsh
 		out.Snapshots, listed[v.GUID] = append(out.Snapshots, s), s
 	}
 	in.listRules(a.GetKeep().GetRules(), listed)
+	for repeat, first := range p.originals(versions.Snapshots()) {
+		listed[repeat].SameFilesAs = uint64(first)
+	}
 	for _, pin := range a.GetPins() {
 		if inForce(pin.GetUntil(), in.now) {
 			keepFor(listed[zfs.GUID(pin.GetGuid())], forever, 0, pin.GetUntil())
@@ -51,6 +54,10 @@ func (p *Pruner) List(a *tarnv1.Assignment, versions zfs.History) *tarnv1.Snapsh
 		out.Awaited[peer.GetReplicaId()] = states
 	}
 	return out
+}
+
+func isPeriodic(name string) bool {
+	return naming.IsReplication(name) && !strings.HasPrefix(name, naming.RetiredPrefix)
 }
 
 // listRules applies each rule to the listed snapshots, as if a new state had just been taken. Otherwise every rule

@@ -3,6 +3,7 @@ package retention
 import (
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,5 +71,31 @@ func TestForeignSnapshotHasASlotOnlyWhereARuleKeepsIt(t *testing.T) {
 		if got := New(cfg).List(a, versions).GetSnapshots()[0]; got.GetKeepSeconds() == 0 || got.GetSlotSeconds() != uint32(c.slot.Seconds()) {
 			t.Errorf("%s it is listed as %v", name, got)
 		}
+	}
+}
+
+func TestListNamesTheFirstSnapshotWithTheSameFiles(t *testing.T) {
+	r := newRig(t)
+	for _, name := range []string{"tarn.1", "=hourly-1", "=hourly-2", "hourly-3", "=hourly-4", naming.UserPrefix + "x", "=hourly-5", "=tarn.2"} {
+		name, idle := strings.CutPrefix(name, "=")
+		if !idle {
+			check(t, r.fs.Write(testDataset, name, true))
+		}
+		r.snapshots(name)
+	}
+	_, versions, _ := r.fs.Peek(testDataset)
+	check(t, r.pruner.FindRepeats(t.Context(), r.fs, versions))
+	check(t, r.pruner.FindRepeats(t.Context(), nil, versions)) // it asks nothing twice
+	firsts := func(versions zfs.History) (got []int) {
+		for _, s := range r.pruner.List(r.a, versions).GetSnapshots() {
+			got = append(got, slices.IndexFunc(versions, func(v zfs.Version) bool { return uint64(v.GUID) == s.GetSameFilesAs() }))
+		}
+		return got
+	}
+	if got, want := firsts(versions), []int{-1, 0, 0, -1, 3, -1, -1, -1}; !slices.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
+	}
+	if got, want := firsts(slices.Delete(versions, 3, 4)[:4]), []int{-1, 0, 0, -1}; !slices.Equal(got, want) {
+		t.Errorf("without a predecessor: %v, want %v", got, want)
 	}
 }

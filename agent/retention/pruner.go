@@ -110,6 +110,7 @@ type Pruner struct {
 	calendar calendar
 	last     lastRun
 	spared   map[zfs.GUID]time.Time // until when
+	repeats  map[pair]bool          // whether the two have the same files
 }
 
 type refusal struct {

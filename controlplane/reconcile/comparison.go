@@ -82,7 +82,7 @@ func (c *comparison) add(s *shareFacts, part *tarnv1.Replica) {
 		return
 	}
 	c.otherData = c.otherData || own.GetOtherData()
-	find, active := kept.finder(), kept[s.owner()]
+	find, active := kept.finder().orSameFiles(own), kept[s.owner()]
 	follows := !c.final && c.good(c.old) && !raftfsm.Mirrored(s.Share)
 	for i, snap := range own.GetSnapshots() {
 		// Its writes may be of another branch of the history, so no other state stands in for it.

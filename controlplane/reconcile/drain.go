@@ -74,10 +74,20 @@ func (l *layout) lastStep(rep *tarnv1.Replica) step {
 	case raftfsm.Mirrored(l.share.Share) || rep == l.owner && l.lost(rep):
 		return step{}
 	case rep == l.owner:
-		return cmp.Or(l.awaitObstacles(rep), l.awaitLaggards(l.readyOnTarget(rep)))
+		return cmp.Or(l.awaitObstacles(rep), l.awaitLaggards(l.readyOnTarget(rep)), l.foretellOrphan(rep, l.deleteOrOrphan(rep)))
 	}
 	s := l.prove(rep)
-	if s.action == actOrphan {
+	return cmp.Or(l.foretellOrphan(rep, s), s)
+}
+
+// foretellOrphan adds the reason to a step that leaves an orphan, and returns the zero step for any other.
+func (l *layout) foretellOrphan(rep *tarnv1.Replica, s step) step {
+	switch container := l.emptyContainerBelow(rep); {
+	case s.action != actOrphan:
+		return step{}
+	case container != "":
+		s.why = fmt.Errorf("its dataset stays as an orphan, since tarn does not destroy the empty container %s", container)
+	default:
 		s.why = errors.New("its dataset stays as an orphan, since its host cannot list the snapshots")
 	}
 	return s

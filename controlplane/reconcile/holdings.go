@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"sort"
 
@@ -12,8 +13,11 @@ import (
 // holdings are the lists of the replicas that stay, by their ids.
 type holdings map[string]*tarnv1.SnapshotList
 
-// finder returns a function that finds a snapshot, or a periodic state in its slot, on the replica that keeps it longest.
-func (h holdings) finder() func(*tarnv1.ListedSnapshot) (replicaID string, found *tarnv1.ListedSnapshot) {
+// finder finds a snapshot, or one that stands in for it, on a replica that stays.
+type finder func(*tarnv1.ListedSnapshot) (replicaID string, found *tarnv1.ListedSnapshot)
+
+// finder finds a snapshot, or a periodic state in its slot, on the replica that keeps it longest.
+func (h holdings) finder() finder {
 	type instance struct {
 		replicaID string
 		*tarnv1.ListedSnapshot
@@ -42,6 +46,25 @@ func (h holdings) finder() func(*tarnv1.ListedSnapshot) (replicaID string, found
 		}
 		best := slices.MaxFunc(all, func(a, b instance) int { return cmp.Compare(a.GetKeepSeconds(), b.GetKeepSeconds()) })
 		return best.replicaID, best.ListedSnapshot
+	}
+}
+
+// orSameFiles also accepts, for another tool's snapshot that expires, the newest snapshot of own with the same files.
+func (find finder) orSameFiles(own *tarnv1.SnapshotList) finder {
+	files := func(snap *tarnv1.ListedSnapshot) uint64 { return cmp.Or(snap.GetSameFilesAs(), snap.GetGuid()) }
+	standIns := map[uint64]*tarnv1.ListedSnapshot{}
+	for _, snap := range own.GetSnapshots() {
+		exactly := &tarnv1.ListedSnapshot{Guid: snap.GetGuid()}
+		if _, found := find(exactly); found != nil {
+			standIns[files(snap)] = exactly
+		}
+	}
+	return func(snap *tarnv1.ListedSnapshot) (string, *tarnv1.ListedSnapshot) {
+		on, found := find(snap)
+		if standIn := standIns[files(snap)]; found == nil && standIn != nil && snap.GetName() != "" && snap.GetKeepSeconds() != math.MaxUint32 {
+			return find(standIn)
+		}
+		return on, found
 	}
 }
 

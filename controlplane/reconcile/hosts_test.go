@@ -74,6 +74,7 @@ type simHost struct {
 
 // simReplica is a dataset: a history of snapshots, and what is newer than them.
 type simReplica struct {
+	below    *tarnv1.SnapshotList // has the foreign child
 	share    string
 	role     tarnv1.Role
 	epoch    uint64

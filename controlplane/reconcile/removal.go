@@ -80,17 +80,36 @@ func (l *layout) prove(rep *tarnv1.Replica) step {
 	case !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())) && f&absent == 0:
 		return step{action: actOrphan}
 	}
-	return cmp.Or(l.compare(rep).objection(), l.awaitObstacles(rep), step{action: actDelete})
+	return cmp.Or(l.compare(rep).objection(), l.awaitObstacles(rep), l.deleteOrOrphan(rep))
+}
+
+// deleteOrOrphan removes only the record of a replica that has a user's empty containers below it. Their size suggests
+// that they have no files, which is no proof.
+func (l *layout) deleteOrOrphan(rep *tarnv1.Replica) step {
+	if l.emptyContainerBelow(rep) != "" {
+		return step{action: actOrphan}
+	}
+	return step{action: actDelete}
+}
+
+func (l *layout) emptyContainerBelow(rep *tarnv1.Replica) string {
+	for s, part := range l.parts(rep) {
+		if list := l.listOf(s, part); list.GetForeignChildrenEmpty() {
+			return list.GetForeignChild()
+		}
+	}
+	return ""
 }
 
 // awaitObstacles returns a wait if rep has a dataset below it that has no copy, or a snapshot that a user holds.
 func (l *layout) awaitObstacles(rep *tarnv1.Replica) step {
 	for s, part := range l.parts(rep) {
-		if child := l.listOf(s, part).GetForeignChild(); child != "" {
+		list := l.listOf(s, part)
+		if child := list.GetForeignChild(); child != "" && !list.GetForeignChildrenEmpty() {
 			return l.blocked("keeps replica %s, since the dataset %s below it has no copy: move that away with `zfs rename`, "+
 				"or keep both as plain datasets with `tarn replica unmanage %[1]s`", rep.GetId(), child)
 		}
-		if held := l.listOf(s, part).GetHeldSnapshot(); held != "" {
+		if held := list.GetHeldSnapshot(); held != "" {
 			return l.blocked("keeps replica %s, since its snapshot %s is held: end that with `zfs release`, "+
 				"or keep it as a plain dataset with `tarn replica unmanage %[1]s`", rep.GetId(), held)
 		}

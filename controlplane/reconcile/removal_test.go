@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -138,6 +139,35 @@ func TestSlots(t *testing.T) {
 	}{{5 * day, day, true}, {4*day + 1, day, true}, {4 * day, day, false}, {5*day + 1, day, false}, {5 * day, 0, false}, {7 * day, day, false}} {
 		if _, other := find(&tarnv1.ListedSnapshot{Guid: 9, TakenAt: c.at, SlotSeconds: c.slot}); other != nil != c.found {
 			t.Errorf("%+v: %v stands in", c, other)
+		}
+	}
+}
+
+func TestSameFilesStandInOnlyForAnotherToolsExpiringSnapshot(t *testing.T) {
+	own := &tarnv1.SnapshotList{Snapshots: []*tarnv1.ListedSnapshot{
+		{Guid: 1}, {Guid: 2, Name: "idle", SameFilesAs: 1}, {Guid: 3, Name: "for ever", SameFilesAs: 1, KeepSeconds: math.MaxUint32},
+		{Guid: 4, Name: "pruned"}, {Guid: 5, Name: "daily", SameFilesAs: 4},
+		{Guid: 6}, {Guid: 7, Name: "hourly", SameFilesAs: 6},
+		{Guid: 8, Name: "changed"}, {Guid: 9, Name: "also gone", SameFilesAs: 8},
+	}}
+	find := holdings{"r": {Snapshots: []*tarnv1.ListedSnapshot{{Guid: 1}, {Guid: 5, Name: "daily"}, {Guid: 7, Name: "hourly"}}}}.finder().orSameFiles(own)
+	var got []uint64
+	for _, snap := range own.GetSnapshots() {
+		_, other := find(snap)
+		got = append(got, other.GetGuid())
+	}
+	if want := []uint64{1, 1, 0, 5, 5, 0, 7, 0, 0}; !slices.Equal(got, want) {
+		t.Errorf("%v stand in, want %v", got, want)
+	}
+}
+
+func TestEmptyContainerLeavesAnOrphan(t *testing.T) {
+	for empty, want := range map[bool]string{true: "A c", false: "A b c"} {
+		w := copiedWorld(t)
+		w.dataOn("s", "b").below = &tarnv1.SnapshotList{ForeignChild: "tank/s/sub", ForeignChildrenEmpty: empty}
+		w.must(replacement("b", nil))
+		if w.run(5 * time.Minute); w.placement("s") != want || (len(w.hosts["b"].orphans) == 1) != empty {
+			t.Errorf("empty %t: the share is on %q", empty, w.placement("s"))
 		}
 	}
 }

@@ -123,6 +123,7 @@ func (h *simHost) obeyDeletion(r *simReplica) {
 
 func (h *simHost) list(r *simReplica) *tarnv1.SnapshotList {
 	out := &tarnv1.SnapshotList{Round: r.assigned.GetListRound(), Challenge: r.challenge, Awaited: map[string]*tarnv1.StateList{}}
+	out.ForeignChild, out.ForeignChildrenEmpty = r.below.GetForeignChild(), r.below.GetForeignChildrenEmpty()
 	if h.adopted && r.assigned.GetMemberName() != "" {
 		out.Snapshots = append(out.Snapshots, &tarnv1.ListedSnapshot{Guid: math.MaxUint64, Name: "earlier", KeepSeconds: math.MaxUint32})
 	}

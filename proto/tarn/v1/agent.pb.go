@@ -4201,9 +4201,11 @@ type SnapshotList struct {
 	// A dataset below this one that is no replica, such as an excluded one.
 	ForeignChild string `protobuf:"bytes,7,opt,name=foreign_child,json=foreignChild,proto3" json:"foreign_child,omitempty"`
 	// A snapshot with a hold that is not tarn's, if the engine can list holds.
-	HeldSnapshot  string `protobuf:"bytes,8,opt,name=held_snapshot,json=heldSnapshot,proto3" json:"held_snapshot,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HeldSnapshot string `protobuf:"bytes,8,opt,name=held_snapshot,json=heldSnapshot,proto3" json:"held_snapshot,omitempty"`
+	// All such datasets below this one are containers without files.
+	ForeignChildrenEmpty bool `protobuf:"varint,9,opt,name=foreign_children_empty,json=foreignChildrenEmpty,proto3" json:"foreign_children_empty,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *SnapshotList) Reset() {
@@ -4292,6 +4294,13 @@ func (x *SnapshotList) GetHeldSnapshot() string {
 	return ""
 }
 
+func (x *SnapshotList) GetForeignChildrenEmpty() bool {
+	if x != nil {
+		return x.ForeignChildrenEmpty
+	}
+	return false
+}
+
 type ListedSnapshot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Guid  uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
@@ -4303,7 +4312,9 @@ type ListedSnapshot struct {
 	KeepSeconds uint32 `protobuf:"varint,4,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"`
 	// For a periodic state, or another tool's snapshot that only rules keep: the distance of the densest rule that keeps it.
 	// 0 if no other state can stand in for it.
-	SlotSeconds   uint32 `protobuf:"varint,5,opt,name=slot_seconds,json=slotSeconds,proto3" json:"slot_seconds,omitempty"`
+	SlotSeconds uint32 `protobuf:"varint,5,opt,name=slot_seconds,json=slotSeconds,proto3" json:"slot_seconds,omitempty"`
+	// For another tool's snapshot before which nothing was written: the GUID of the first listed snapshot with its files.
+	SameFilesAs   uint64 `protobuf:"fixed64,6,opt,name=same_files_as,json=sameFilesAs,proto3" json:"same_files_as,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4369,6 +4380,13 @@ func (x *ListedSnapshot) GetKeepSeconds() uint32 {
 func (x *ListedSnapshot) GetSlotSeconds() uint32 {
 	if x != nil {
 		return x.SlotSeconds
+	}
+	return 0
+}
+
+func (x *ListedSnapshot) GetSameFilesAs() uint64 {
+	if x != nil {
+		return x.SameFilesAs
 	}
 	return 0
 }
@@ -6483,7 +6501,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\x12;\n" +
 	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\x12.\n" +
 	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\x12#\n" +
-	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\"\x8e\x03\n" +
+	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\"\xc4\x03\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
@@ -6493,16 +6511,18 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"other_data\x18\x06 \x01(\bR\totherData\x12#\n" +
 	"\rforeign_child\x18\a \x01(\tR\fforeignChild\x12#\n" +
-	"\rheld_snapshot\x18\b \x01(\tR\fheldSnapshot\x1aN\n" +
+	"\rheld_snapshot\x18\b \x01(\tR\fheldSnapshot\x124\n" +
+	"\x16foreign_children_empty\x18\t \x01(\bR\x14foreignChildrenEmpty\x1aN\n" +
 	"\fAwaitedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
-	"\x05value\x18\x02 \x01(\v2\x12.tarn.v1.StateListR\x05value:\x028\x01\"\x99\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x12.tarn.v1.StateListR\x05value:\x028\x01\"\xbd\x01\n" +
 	"\x0eListedSnapshot\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
 	"\btaken_at\x18\x03 \x01(\x03R\atakenAt\x12!\n" +
 	"\fkeep_seconds\x18\x04 \x01(\rR\vkeepSeconds\x12!\n" +
-	"\fslot_seconds\x18\x05 \x01(\rR\vslotSeconds\"\xd6\x02\n" +
+	"\fslot_seconds\x18\x05 \x01(\rR\vslotSeconds\x12\"\n" +
+	"\rsame_files_as\x18\x06 \x01(\x06R\vsameFilesAs\"\xd6\x02\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
