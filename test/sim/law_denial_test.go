@@ -4,18 +4,22 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // denials has the access rules by their clients. No client is allowed twice.
 type denials struct {
 	allowed, denied map[string]*tarnv1.AccessRule
+	// unawaited has, for each denial that is done, the replicas that it did not have to wait for.
+	unawaited map[string][]string
 }
 
 func newDenials() denials {
-	return denials{map[string]*tarnv1.AccessRule{}, map[string]*tarnv1.AccessRule{}}
+	return denials{map[string]*tarnv1.AccessRule{}, map[string]*tarnv1.AccessRule{}, map[string][]string{}}
 }
 
 func (d denials) deny(client string) {
@@ -29,12 +33,29 @@ func (o *oracle) checkDenials() {
 		if _, pending := o.log.AccessRule(rule.GetId()); pending || o.log.Index() < rule.GetRevision() {
 			continue
 		}
+		if _, noted := o.denials.unawaited[client]; !noted {
+			o.denials.unawaited[client] = o.copiesThatOldNodesSkip(rule.GetShareId())
+		}
 		for _, m := range o.mounts {
-			if !o.isExcused(m) && strings.Contains(m.machine.host.clientsOf(m.path), client) {
+			excused := o.isExcused(m) || slices.Contains(o.denials.unawaited[client], m.replica)
+			if !excused && strings.Contains(m.machine.host.clientsOf(m.path), client) {
 				o.w.broken(deniedStaysOut, "%s reads %s on %s", client, o.nameOf(m.share), m.machine.name)
 			}
 		}
 	}
+}
+
+// copiesThatOldNodesSkip returns the copies that are being created, while a node from before 0.8 remains. A denial then does
+// not wait for them, as docs/reference/compatibility.md says.
+func (o *oracle) copiesThatOldNodesSkip(shareID string) (ids []string) {
+	share, _ := o.log.Share(shareID)
+	for _, r := range o.log.ReplicasOfShare(shareID) {
+		isCopy := r.GetId() != share.GetFencing().GetOwnerReplicaId()
+		if isCopy && r.GetStatus() == tarnv1.Status_STATUS_CREATING && o.log.CommandVersion() < raftfsm.Version13 {
+			ids = append(ids, r.GetId())
+		}
+	}
+	return ids
 }
 
 // clientsOf returns the JSON of the clients to which a host exports a path.
