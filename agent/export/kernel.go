@@ -187,41 +187,66 @@ func (k *Kernel) enforce(ctx context.Context, mountpoint string, entries []kerne
 	if err != nil {
 		return err
 	}
-	have := table.at(mountpoint)
-	var gone []string
-	for client := range have {
-		if !slices.ContainsFunc(entries, func(e kernelEntry) bool { return e.client == client }) {
-			gone = append(gone, exportArgument(client, mountpoint))
-		}
+	change := changeAt(table, mountpoint, entries)
+	if obstacle := errors.Join(table.checkCrossmnt(mountpoint), k.checkRunning()); obstacle != nil {
+		return errors.Join(k.revoke(ctx, change.gone), obstacle) // a start of the server would restore the old entries
 	}
-	slices.Sort(gone)
-	byOptions := map[string][]string{}
-	for _, e := range entries {
-		if options, ok := have[e.client]; !ok || !e.inForce(options) {
-			byOptions[e.options] = append(byOptions[e.options], exportArgument(e.client, mountpoint))
-		}
-	}
-	// Access is revoked even while the server is down, because its start would restore the old entries.
-	revoke := func() error { return k.exportfsEach(ctx, []string{"-u"}, gone) }
-	switch obstacle := errors.Join(table.checkCrossmnt(mountpoint), k.checkRunning()); {
-	case obstacle != nil:
-		return errors.Join(revoke(), obstacle)
-	case len(gone) == 0 && len(byOptions) == 0:
+	if len(change.gone) == 0 && len(change.byOptions) == 0 {
 		return nil
-	case len(gone) == len(have): // after nfs-utils 2.9.1, a path that loses its last entry loses its NFSv4 state
-		err = errors.Join(k.grant(ctx, byOptions), revoke())
-	default:
-		if err = revoke(); err == nil {
-			err = k.grant(ctx, byOptions)
-		}
 	}
-	if err != nil {
+	if err := k.carryOut(ctx, change); err != nil {
 		return err
 	}
 	if table, err = k.etab(); err != nil {
 		return err
 	}
 	return k.verify(table, mountpoint, entries)
+}
+
+// etabChange has the arguments for exportfs that change the entries of one path.
+type etabChange struct {
+	gone      []string
+	byOptions map[string][]string
+	// noneStays means that gone has all present entries, and at least one.
+	noneStays bool
+}
+
+func changeAt(table etab, mountpoint string, entries []kernelEntry) etabChange {
+	have, c := table.at(mountpoint), etabChange{byOptions: map[string][]string{}}
+	for client := range have {
+		if !slices.ContainsFunc(entries, func(e kernelEntry) bool { return e.client == client }) {
+			c.gone = append(c.gone, exportArgument(client, mountpoint))
+		}
+	}
+	slices.Sort(c.gone)
+	for _, e := range entries {
+		if options, ok := have[e.client]; !ok || !e.inForce(options) {
+			c.byOptions[e.options] = append(c.byOptions[e.options], exportArgument(e.client, mountpoint))
+		}
+	}
+	c.noneStays = len(have) > 0 && len(c.gone) == len(have)
+	return c
+}
+
+// grantFirstFor is how long a grant may delay a revocation.
+const grantFirstFor = 10 * time.Second
+
+// carryOut revokes before it grants, unless the path would lose its last entry. After nfs-utils 2.9.1 that ends the
+// NFSv4 state of its clients.
+func (k *Kernel) carryOut(ctx context.Context, c etabChange) error {
+	if c.noneStays {
+		briefly, cancel := context.WithTimeout(ctx, grantFirstFor)
+		defer cancel()
+		return errors.Join(k.grant(briefly, c.byOptions), k.revoke(context.WithoutCancel(ctx), c.gone))
+	}
+	if err := k.revoke(ctx, c.gone); err != nil {
+		return err
+	}
+	return k.grant(ctx, c.byOptions)
+}
+
+func (k *Kernel) revoke(ctx context.Context, clients []string) error {
+	return k.exportfsEach(ctx, []string{"-u"}, clients)
 }
 
 // grant exports to clients, which are listed by their options.

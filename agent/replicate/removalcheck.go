@@ -92,7 +92,7 @@ func (w *Worker) Snapshots(ctx context.Context, newer zfs.History) *tarnv1.Snaps
 // foreignChild is a dataset below a replica that is no replica itself.
 type foreignChild struct {
 	name string
-	// allEmpty means that it, and all others of its kind, are containers without files.
+	// allEmpty means that it, and all others of its kind, are containers whose files need no copy, or that seem to have none.
 	allEmpty bool
 }
 
@@ -107,7 +107,9 @@ func (w *Worker) foreignChild(ctx context.Context, a *tarnv1.Assignment, maxAge 
 		if d.Local(naming.MarkReplica) != "" || d.Local(naming.MarkContainer) != "" {
 			continue
 		}
-		if like, err := empty(); err != nil || !inventory.IsContainer(d) || inventory.MayHaveFiles(d, like.Referenced) {
+		like, err := empty()
+		seemsEmpty := err == nil && !inventory.MayHaveFiles(d, like.Referenced) && d.SnapshotsUsed == 0
+		if !inventory.IsContainer(d) || !seemsEmpty && !strings.EqualFold(d.Local(naming.Exclude), naming.ExcludeFiles) {
 			return foreignChild{name: d.Name}
 		}
 		found = foreignChild{name: d.Name, allEmpty: true}

@@ -89,7 +89,7 @@ func keepFor(s *tarnv1.ListedSnapshot, age, slot time.Duration, until *timestamp
 		age = min(age, until.AsTime().Sub(time.Unix(s.GetTakenAt(), 0)))
 	}
 	// A rule keeps another tool's snapshot only as the state of its slot.
-	periodic := s.GetName() == "" || naming.IsForeign(s.GetName())
+	periodic := s.GetName() == "" || ofOtherTool(s.GetName())
 	if seconds := uint32(slot / time.Second); periodic && (s.GetKeepSeconds() == 0 || seconds < s.GetSlotSeconds()) {
 		s.SlotSeconds = seconds
 	}

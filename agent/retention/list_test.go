@@ -92,7 +92,7 @@ func TestListNamesTheFirstSnapshotWithTheSameFiles(t *testing.T) {
 		}
 		return got
 	}
-	if got, want := firsts(versions), []int{-1, 0, 0, -1, 3, -1, -1, -1}; !slices.Equal(got, want) {
+	if got, want := firsts(versions), []int{-1, 0, 0, -1, 3, -1, -1, 6}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 	if got, want := firsts(slices.Delete(versions, 3, 4)[:4]), []int{-1, 0, 0, -1}; !slices.Equal(got, want) {

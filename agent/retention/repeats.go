@@ -9,8 +9,8 @@ import (
 	"tarn/zfs"
 )
 
-// Another tool takes snapshots by the clock, and tarn only after a write. A snapshot of an idle hour therefore has no
-// periodic state beside it, but it has the same files as the snapshot before it. It is called a repeat here.
+// Another tool takes snapshots by the clock, also while nothing is written and while tarn does not run. Such a snapshot
+// may have no periodic state in its slot, but one with the same files. A repeat has the files of its predecessor.
 
 // Comparer tells whether snapshots differ.
 type Comparer interface {
@@ -21,7 +21,7 @@ type Comparer interface {
 // pair is a snapshot and its direct predecessor.
 type pair struct{ previous, next zfs.GUID }
 
-// FindRepeats compares each snapshot of another tool with its predecessor, once, so that List can use the result.
+// FindRepeats compares each snapshot of another tool with its neighbours, once, so that List can use the result.
 // versions must be all that the dataset has. Any goroutine may call it.
 func (p *Pruner) FindRepeats(ctx context.Context, engine Comparer, versions zfs.History) error {
 	snaps, known, found := versions.Snapshots(), p.knownRepeats(), map[pair]bool{}
@@ -31,28 +31,37 @@ func (p *Pruner) FindRepeats(ctx context.Context, engine Comparer, versions zfs.
 		key := pair{snaps[i-1].GUID, snaps[i].GUID}
 		if same, compared := known[key]; compared {
 			found[key] = same
-		} else if naming.IsForeign(snaps[i].Name) {
+		} else if a, b := snaps[i-1].Name, snaps[i].Name; byTheClock(a) && byTheClock(b) && (ofOtherTool(a) || ofOtherTool(b)) {
 			unknown = append(unknown, i)
 		}
 	}
 	if len(unknown) == 0 {
 		return nil
 	}
-	written, err := engine.Written(ctx, p.cfg.Dataset) // one listing settles all that differ
+	written, err := engine.Written(ctx, p.cfg.Dataset)
 	if err != nil {
 		return fmt.Errorf("list the changes of snapshots: %w", err)
 	}
 	for _, i := range unknown {
-		change := zfs.ChangeData
-		if written[snaps[i].GUID] == 0 {
-			if change, err = engine.Compare(ctx, snaps[i-1], snaps[i]); err != nil {
+		n, counted := written[snaps[i].GUID]
+		same := n == 0
+		if !counted {
+			change, err := engine.Compare(ctx, snaps[i-1], snaps[i])
+			if err != nil {
 				return fmt.Errorf("compare %s with its predecessor: %w", snaps[i].FullName(), err)
 			}
+			same = change == zfs.ChangeNone
 		}
-		found[pair{snaps[i-1].GUID, snaps[i].GUID}] = change == zfs.ChangeNone
+		found[pair{snaps[i-1].GUID, snaps[i].GUID}] = same
 	}
 	return nil
 }
+
+// ofOtherTool leaves out the states of `tarn mark`, which promise more than their files.
+func ofOtherTool(name string) bool { return naming.IsForeign(name) && !naming.IsMarked(name) }
+
+// byTheClock reports whether a snapshot is one of a series, and none that a user has asked for.
+func byTheClock(name string) bool { return isPeriodic(name) || ofOtherTool(name) }
 
 // knownRepeats returns a map that is never changed.
 func (p *Pruner) knownRepeats() map[pair]bool {
@@ -67,14 +76,12 @@ func (p *Pruner) setRepeats(found map[pair]bool) {
 	p.repeats = found
 }
 
-// originals returns, for each repeat, the first snapshot with its files. That is never a user's snapshot, which may be
-// deleted at any time.
+// originals returns, for each repeat, the first snapshot with its files.
 func (p *Pruner) originals(snaps zfs.History) map[zfs.GUID]zfs.GUID {
 	same, first := p.knownRepeats(), map[zfs.GUID]zfs.GUID{}
 	for i := 1; i < len(snaps); i++ {
-		previous := snaps[i-1]
-		if same[pair{previous.GUID, snaps[i].GUID}] && (isPeriodic(previous.Name) || naming.IsForeign(previous.Name)) {
-			first[snaps[i].GUID] = cmp.Or(first[previous.GUID], previous.GUID)
+		if previous := snaps[i-1].GUID; same[pair{previous, snaps[i].GUID}] {
+			first[snaps[i].GUID] = cmp.Or(first[previous], previous)
 		}
 	}
 	return first

@@ -49,13 +49,14 @@ func (h holdings) finder() finder {
 	}
 }
 
-// orSameFiles also accepts, for another tool's snapshot that expires, the newest snapshot of own with the same files.
+// orSameFiles also accepts, for another tool's snapshot that expires, the newest periodic state of own with the same files.
+// Another of that tool's snapshots will not do, since the tool may destroy it at any time.
 func (find finder) orSameFiles(own *tarnv1.SnapshotList) finder {
 	files := func(snap *tarnv1.ListedSnapshot) uint64 { return cmp.Or(snap.GetSameFilesAs(), snap.GetGuid()) }
 	standIns := map[uint64]*tarnv1.ListedSnapshot{}
 	for _, snap := range own.GetSnapshots() {
 		exactly := &tarnv1.ListedSnapshot{Guid: snap.GetGuid()}
-		if _, found := find(exactly); found != nil {
+		if _, found := find(exactly); found != nil && found.GetName() == "" {
 			standIns[files(snap)] = exactly
 		}
 	}

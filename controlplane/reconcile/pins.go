@@ -71,3 +71,10 @@ func (l *layout) bequeath() {
 		l.propose(cmd)
 	}
 }
+
+// pinBeforeOrphaning pins the snapshots of a replica that gets no removal check, since its orphan may be purged.
+func (l *layout) pinBeforeOrphaning(rep *tarnv1.Replica) {
+	for _, cmd := range l.pinCommands(l.compare(rep).pins) {
+		l.propose(cmd)
+	}
+}

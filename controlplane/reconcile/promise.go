@@ -251,6 +251,9 @@ func (l *layout) take(s step) {
 			}}})
 		}
 	case actDelete, actOrphan:
+		if s.action == actOrphan && l.emptyContainerBelow(s.old) != "" {
+			l.pinBeforeOrphaning(s.old)
+		}
 		l.propose(removal(s.old, s.action == actOrphan))
 	}
 }

@@ -148,15 +148,16 @@ func TestSameFilesStandInOnlyForAnotherToolsExpiringSnapshot(t *testing.T) {
 		{Guid: 1}, {Guid: 2, Name: "idle", SameFilesAs: 1}, {Guid: 3, Name: "for ever", SameFilesAs: 1, KeepSeconds: math.MaxUint32},
 		{Guid: 4, Name: "pruned"}, {Guid: 5, Name: "daily", SameFilesAs: 4},
 		{Guid: 6}, {Guid: 7, Name: "hourly", SameFilesAs: 6},
-		{Guid: 8, Name: "changed"}, {Guid: 9, Name: "also gone", SameFilesAs: 8},
+		{Guid: 8, Name: "before the adoption"}, {Guid: 9, SameFilesAs: 8},
 	}}
-	find := holdings{"r": {Snapshots: []*tarnv1.ListedSnapshot{{Guid: 1}, {Guid: 5, Name: "daily"}, {Guid: 7, Name: "hourly"}}}}.finder().orSameFiles(own)
+	kept := []*tarnv1.ListedSnapshot{{Guid: 1}, {Guid: 5, Name: "daily"}, {Guid: 7, Name: "hourly"}, {Guid: 9}}
+	find := holdings{"r": {Snapshots: kept}}.finder().orSameFiles(own)
 	var got []uint64
 	for _, snap := range own.GetSnapshots() {
 		_, other := find(snap)
 		got = append(got, other.GetGuid())
 	}
-	if want := []uint64{1, 1, 0, 5, 5, 0, 7, 0, 0}; !slices.Equal(got, want) {
+	if want := []uint64{1, 1, 0, 0, 5, 0, 7, 9, 9}; !slices.Equal(got, want) {
 		t.Errorf("%v stand in, want %v", got, want)
 	}
 }

@@ -4202,7 +4202,7 @@ type SnapshotList struct {
 	ForeignChild string `protobuf:"bytes,7,opt,name=foreign_child,json=foreignChild,proto3" json:"foreign_child,omitempty"`
 	// A snapshot with a hold that is not tarn's, if the engine can list holds.
 	HeldSnapshot string `protobuf:"bytes,8,opt,name=held_snapshot,json=heldSnapshot,proto3" json:"held_snapshot,omitempty"`
-	// All such datasets below this one are containers without files.
+	// All such datasets below this one are containers that seem to have no files, or whose files need no copy.
 	ForeignChildrenEmpty bool `protobuf:"varint,9,opt,name=foreign_children_empty,json=foreignChildrenEmpty,proto3" json:"foreign_children_empty,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
@@ -4313,7 +4313,7 @@ type ListedSnapshot struct {
 	// For a periodic state, or another tool's snapshot that only rules keep: the distance of the densest rule that keeps it.
 	// 0 if no other state can stand in for it.
 	SlotSeconds uint32 `protobuf:"varint,5,opt,name=slot_seconds,json=slotSeconds,proto3" json:"slot_seconds,omitempty"`
-	// For another tool's snapshot before which nothing was written: the GUID of the first listed snapshot with its files.
+	// Among periodic states and another tool's snapshots: the GUID of the first listed one with the same files, or 0.
 	SameFilesAs   uint64 `protobuf:"fixed64,6,opt,name=same_files_as,json=sameFilesAs,proto3" json:"same_files_as,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
