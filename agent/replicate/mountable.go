@@ -85,9 +85,10 @@ func (w *Worker) checkMountWritable(ctx context.Context) error {
 	if !ds.Mounted || w.s.f.astray || w.s.misplaced() {
 		return nil
 	}
-	props, err := w.cfg.Engine.Get(ctx, ds.Name, zfs.PropReadOnly)
-	if ds.ReadOnly = err != nil || props[zfs.PropReadOnly].Value == on; err != nil || !ds.ReadOnly {
-		return err
+	now, err := w.cfg.Engine.Dataset(ctx, ds.Name)
+	if err == nil && now.ReadOnly {
+		err = &zfs.Error{Op: "remount", Object: ds.Name, Class: zfs.ErrBusy, Text: "its mount is still read-only"}
 	}
-	return &zfs.Error{Op: "remount", Object: ds.Name, Class: zfs.ErrBusy, Text: "its mount is still read-only"}
+	ds.ReadOnly = err != nil
+	return err
 }
