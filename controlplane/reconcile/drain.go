@@ -232,7 +232,7 @@ func (l *layout) succeed(rep *tarnv1.Replica) step {
 	}
 	switch {
 	case err != nil:
-		return step{stuck: true, why: nowhere{rep, l.lost(rep), err}}
+		return step{stuck: true, why: nowhere{replica: rep, lost: l.lost(rep), active: rep == l.owner, cause: err}}
 	case rep == l.owner && l.endsAddress(nil, at.Zone):
 		return l.keepsAddress()
 	}
@@ -243,16 +243,20 @@ func (l *layout) succeed(rep *tarnv1.Replica) step {
 type nowhere struct {
 	replica *tarnv1.Replica
 	lost    bool
+	active  bool
 	cause   error
 }
 
 // Error implements error.
 func (e nowhere) Error() string {
-	command := "tarn replica delete " + e.replica.GetId()
+	command, giveUp := "tarn replica delete "+e.replica.GetId(), "give up the copy"
 	if e.lost {
 		command += " --force"
 	}
-	return fmt.Sprintf("waits: replica %s has nowhere to go: %v. Add a host or a pool, or give up the copy with `%s`", e.replica.GetId(), e.cause, command)
+	if e.active {
+		giveUp = "promote another replica, and then give up this one"
+	}
+	return fmt.Sprintf("waits: replica %s has nowhere to go: %v. Add or enable a host or a pool, or %s with `%s`", e.replica.GetId(), e.cause, giveUp, command)
 }
 
 // Unwrap returns the cause.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -47,7 +49,7 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	if s, err = api.Shares.RevertShare(ctx, req); err != nil {
+	if s, err = a.requestRevert(ctx, req); err != nil {
 		return err
 	}
 	if lineage := s.GetFencing().GetLineage(); s.GetTree() != nil {
@@ -65,6 +67,25 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	}
 	return shareView.printOne(a, a.stdout, s)
 }
+
+// requestRevert explains the wait for a host that has just died, which the leader asks for its containers.
+func (a *app) requestRevert(ctx context.Context, req *tarnv1.RevertShareRequest) (*tarnv1.Share, error) {
+	var explaining sync.WaitGroup
+	defer explaining.Wait()
+	answered := make(chan struct{})
+	defer close(answered)
+	explaining.Go(func() {
+		select {
+		case <-answered:
+		case <-time.After(explainAfter):
+			fmt.Fprintln(a.stderr, "no answer yet: the share's hosts have up to 30 s to say which containers have it mounted")
+		}
+	})
+	return a.api.Shares.RevertShare(ctx, req)
+}
+
+// explainAfter is longer than the time between a host's reports.
+const explainAfter = 8 * time.Second
 
 // request builds the revert request, and a description of the target state for the confirmation
 // prompt.

@@ -176,7 +176,7 @@ func (a *app) awaitGone(ctx context.Context, flags waitFlags, what string, look 
 	if !flags.Wait {
 		return nil
 	}
-	a.SetPending(what+" is deleted all the same", "the same command goes on waiting")
+	a.SetPending("the deletion of "+what+" goes on", "the same command goes on waiting")
 	return a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		status, err := look(ctx)
 		if err != nil {
