@@ -28,10 +28,10 @@ func (p *Pruner) FindRepeats(ctx context.Context, engine Comparer, versions zfs.
 	defer p.setRepeats(found)
 	var unknown []int
 	for i := 1; i < len(snaps); i++ {
-		key := pair{snaps[i-1].GUID, snaps[i].GUID}
+		key, a, b := pair{snaps[i-1].GUID, snaps[i].GUID}, snaps[i-1].Name, snaps[i].Name
 		if same, compared := known[key]; compared {
 			found[key] = same
-		} else if a, b := snaps[i-1].Name, snaps[i].Name; byTheClock(a) && byTheClock(b) && (ofOtherTool(a) || ofOtherTool(b)) {
+		} else if byTheClock(a) && byTheClock(b) && (ofOtherTool(a) || ofOtherTool(b)) {
 			unknown = append(unknown, i)
 		}
 	}

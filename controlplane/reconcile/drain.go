@@ -256,7 +256,8 @@ func (e nowhere) Error() string {
 	if e.active {
 		giveUp = "promote another replica, and then give up this one"
 	}
-	return fmt.Sprintf("waits: replica %s has nowhere to go: %v. Add or enable a host or a pool, or %s with `%s`", e.replica.GetId(), e.cause, giveUp, command)
+	return fmt.Sprintf("waits: replica %s has nowhere to go: %v. Add or enable a host or a pool, or %s with `%s`",
+		e.replica.GetId(), e.cause, giveUp, command)
 }
 
 // Unwrap returns the cause.
