@@ -39,10 +39,10 @@ func largeBlocksMoveBothWays(t *testing.T, on maker) {
 		kept = zfs.StreamFlags{LargeBlocks: true, Compressed: true}
 	}
 	for _, h := range c.hosts {
-		ds, _, _ := h.fs.Peek(h.dataset())
-		if got := ds.Local(naming.MarkFlags); got != kept.String() {
-			t.Errorf("pool %s keeps the flags %q, want %q", h.pool, got, kept)
-		}
+		c.until("pool "+h.pool+" keeps the flags "+kept.String(), func() bool { // a copy notes them after it is in sync
+			ds, _, _ := h.fs.Peek(h.dataset())
+			return ds.Local(naming.MarkFlags) == kept.String()
+		})
 	}
 }
 
