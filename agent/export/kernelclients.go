@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/internal/mounts"
 )
 
 // KernelServes reports whether the kernel's NFS server is available, and whether it can expire clients
@@ -21,7 +23,21 @@ func KernelServes(config KernelConfig) (serves, endsClients bool) {
 		_, err := os.Stat(filepath.Join(config.defaults().Proc, name))
 		return err == nil
 	}
-	return there("threads"), there("clients")
+	if there("threads") {
+		return true, there("clients")
+	}
+	// systemd 252 gives a sandboxed unit a /proc of its own, without the mounts inside it.
+	ofInit, _ := os.ReadFile("/proc/1/mountinfo") // an unreadable table has no mounts
+	m, _ := mounts.Parse(string(ofInit)).At(config.defaults().Proc)
+	return m.Type == "nfsd", m.Type == "nfsd" && kernelListsClients()
+}
+
+// kernelListsClients reports whether this is Linux 5.3 or later.
+func kernelListsClients() bool {
+	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	var major, minor int
+	_, _ = fmt.Sscanf(string(release), "%d.%d", &major, &minor) // an unknown release counts as old
+	return major > 5 || major == 5 && minor >= 3
 }
 
 // holder is an NFSv4 client with files of a file system open.
