@@ -43,7 +43,8 @@ func (s *site) treeWithWitness() {
 	s.pair(twoServers)
 	s.longerLeases(s1, s2)
 	s.sh(s1, "zfs create -p tank/app/db; touch /tank/app/db/member; echo >/tank/app/mapped")
-	s.sh(s1, "tarn replicate -r tank/app --to s2 --allow 192.0.2.0/24 --rpo 10m") // more snapshots would overload a machine
+	s.sh(s1, "tarn replicate -r tank/app --to s2 --allow 192.0.2.0/24")
+	s.sh(s1, "tarn share set app --rpo 10m") // more snapshots would overload a machine
 	s.joinWitness()
 }
 
