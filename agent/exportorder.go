@@ -73,6 +73,7 @@ func (o *exportOrder) serveAddressFirst(ctx context.Context, replicaID string, h
 		return
 	}
 	o.early.Store(replicaID, true)
+	o.teamOf(as).Exported()
 	o.await(ctx, o.teamOf(as), addressPatience, o.around(as), func(id string) bool { return !done(id) && held() })
 }
 

@@ -46,7 +46,8 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 			return nil, err
 		}
 	}
-	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Yield: workers.awaitPromotions, Log: cfg.Logger}
+	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
+	p.orphans.Yield = func(ctx context.Context) { workers.awaitPromotions(ctx, sweepPatience) }
 	if len(cfg.Interfaces) > 0 {
 		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
 	}
@@ -75,7 +76,11 @@ func (p *hostPools) damageOf(dataset string) error {
 func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err error) {
 	seen := inventory.New(storage.Storage, cfg.root(pool))
 	p.inventories[pool] = seen
-	p.properties = append(p.properties, &pools.Properties{Inventory: seen, Set: storage.Set, Log: cfg.Logger, Workers: func() []*replicate.Worker { return p.workers.on(pool) }})
+	p.properties = append(p.properties, &pools.Properties{
+		Inventory: seen, Set: storage.Set, Log: cfg.Logger,
+		Yield:   func(ctx context.Context) { p.workers.awaitPromotions(ctx, propertiesPatience) },
+		Workers: func() []*replicate.Worker { return p.workers.on(pool) },
+	})
 	p.rooms[pool] = &pools.Room{Inventory: seen, Freeing: storage.freeingFunc(pool), Log: cfg.Logger, Replicas: func() (list []pools.Shedder) {
 		for _, w := range p.workers.on(pool) {
 			list = append(list, w)

@@ -64,11 +64,15 @@ func (c Config) servesAgain(as *tarnv1.Assignment, e export.Export) bool {
 // hasClients reports whether an export admits anybody. A dataset in place is not exported otherwise.
 func hasClients(e *tarnv1.Exports) bool { return len(e.GetRules()) > 0 || e.GetService() != nil }
 
-// listingPatience is how long a routine listing of a pool is put off for the promotion of a tree.
-const listingPatience = 10 * time.Second
+// These are the times for which the promotion of a tree puts off routine listings of a pool. The sweep is the more
+// urgent one, since it stops orphans.
+const (
+	sweepPatience      = 10 * time.Second
+	propertiesPatience = time.Minute
+)
 
 // awaitPromotions waits while clients wait for a tree that moves to or from this host.
-func (w *workers) awaitPromotions(ctx context.Context) {
+func (w *workers) awaitPromotions(ctx context.Context, patience time.Duration) {
 	moves := func(as *tarnv1.Assignment) bool {
 		if as.GetTree() == nil {
 			return false
@@ -76,7 +80,7 @@ func (w *workers) awaitPromotions(ctx context.Context) {
 		worker := w.worker(as.GetReplicaId())
 		return as.GetOpId() != "" || worker != nil && worker.Moves()
 	}
-	for begun := time.Now(); time.Since(begun) < listingPatience && slices.ContainsFunc(w.assignments(), moves); {
+	for begun := time.Now(); time.Since(begun) < patience && slices.ContainsFunc(w.assignments(), moves); {
 		if loop.Sleep(ctx, time.Second) != nil {
 			return
 		}

@@ -64,8 +64,13 @@ func (k *Kernel) removeAll(ctx context.Context) {
 			withdrawn = append(withdrawn, r.mountpoint)
 		}
 	}
-	failed := k.suspend(ctx, suspended...)
-	maps.Copy(failed, k.withdraw(ctx, withdrawn...))
+	failed := map[string]error{}
+	if len(suspended) > 0 { // each call reads all exports
+		failed = k.suspend(ctx, suspended...)
+	}
+	if len(withdrawn) > 0 {
+		maps.Copy(failed, k.withdraw(ctx, withdrawn...))
+	}
 	for _, r := range batch {
 		r.puts = k.table.puts[r.mountpoint]
 		r.done <- failed[r.mountpoint]

@@ -25,12 +25,17 @@ type Properties struct {
 	Inventory *inventory.Pool
 	Set       func(ctx context.Context, name string, props map[string]string) error
 	Workers   func() []*replicate.Worker
-	Log       *slog.Logger
+	// Yield waits while the listing would lengthen the pause of a promotion. It may be nil.
+	Yield func(context.Context)
+	Log   *slog.Logger
 }
 
 // Run looks at the properties every propertiesEvery until ctx ends.
 func (p *Properties) Run(ctx context.Context) error {
 	for pause := time.Duration(0); loop.Sleep(ctx, pause) == nil; pause = propertiesEvery {
+		if p.Yield != nil {
+			p.Yield(ctx)
+		}
 		if err := zfs.Ignore(p.look(ctx), zfs.ErrPoolUnavailable); err != nil && ctx.Err() == nil { // Watch reports a pool that is gone
 			p.Log.Warn("changes of properties are not seen, or not undone", "pool", p.Inventory.Name(), "err", err)
 		}

@@ -19,8 +19,10 @@ import (
 const (
 	// leasePatience is how long a new owner waits for its first lease before it goes on without one.
 	leasePatience = 2 * time.Second
-	// successorPatience is how long a former owner leaves the new one alone while that does not serve yet.
+	// successorPatience is how long a former owner leaves the new one alone while that does not serve yet. Each
+	// further member adds patiencePerMember.
 	successorPatience = 10 * time.Second
+	patiencePerMember = 300 * time.Millisecond
 )
 
 func demotes(a *tarnv1.Assignment) bool {
@@ -75,15 +77,38 @@ func (w *Worker) AwaitsTurn() bool { return w.waitsForTurn.Load() }
 func (w *Worker) Moves() bool { return w.AwaitsTurn() || w.cfg.Team.moves() }
 
 // turnPatience returns the limit of awaitTurn for the episode that follows the assignment old.
-func (s *state) turnPatience(old *tarnv1.Assignment) time.Duration {
+func (s *state) turnPatience(old *tarnv1.Assignment, members int) time.Duration {
 	switch {
 	case s.f.ds == nil || !s.f.ds.ReadOnly || s.f.marks.Role == inventory.RolePrimary:
 	case promotes(s.a, old):
 		return leasePatience
 	case demotes(old) && s.following() && !s.isTarget() && s.a.GetSource() != nil:
-		return successorPatience
+		return successorPatience + time.Duration(max(0, members-1))*patiencePerMember
 	}
 	return 0
+}
+
+// awaitStart keeps the members of a new owner in step. All are marked before the first one mounts, and all are mounted
+// before the first one exports. It reports whether it has waited, after which the action has to be decided anew. A
+// change of the lease or the assignment ends the wait, so that it never delays fencing.
+func (w *Worker) awaitStart(ctx context.Context, k kind, lease <-chan struct{}) bool {
+	s, ok := map[kind]stage{doMount: mounting, doExport: exporting}[k]
+	if !ok {
+		return false
+	}
+	w.cfg.Team.reach(w, s)
+	changed, left := w.cfg.Team.awaited(w, s)
+	if left <= 0 {
+		return false
+	}
+	select {
+	case <-ctx.Done():
+	case <-lease:
+	case <-w.wake:
+	case <-changed:
+	case <-time.After(left):
+	}
+	return true
 }
 
 // beforeAction and afterAction keep the members of a demotion in step. All have read their facts before the first one
@@ -120,7 +145,7 @@ func (w *Worker) tellStopped() {
 	}
 }
 
-// tellTeam ends a round. The team goes on without this member, unless that waits for another one or
+// tellTeam ends a round. The team goes on without this member, unless that waits for one that is not blocked, or
 // for its first lease.
 func (w *Worker) tellTeam() {
 	var blocked time.Time
@@ -128,7 +153,7 @@ func (w *Worker) tellTeam() {
 	for k, f := range w.failures {
 		switch from := f.since.Add(quietFor); {
 		case errors.Is(f.err, home.ErrWaits):
-			waits = true
+			waits = waits || len(w.cfg.Team.Blocked()) == 0
 		case k != doPrune && (blocked.IsZero() || from.Before(blocked)):
 			blocked = from
 		}

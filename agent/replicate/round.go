@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/adoption"
+	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
@@ -60,6 +61,7 @@ func (w *Worker) round(ctx context.Context) {
 		if w.s.a == nil || w.awaitTurn() {
 			return
 		}
+		lease := w.cfg.Lease.Changed()
 		if err := w.refresh(ctx); err != nil {
 			w.failed(doIdle, err)
 			w.leaveTurns()
@@ -95,7 +97,9 @@ func (w *Worker) round(ctx context.Context) {
 			}
 			return
 		}
-		w.act(ctx, act)
+		if !w.awaitStart(ctx, act.kind, lease) {
+			w.act(ctx, act)
+		}
 	}
 }
 
@@ -157,7 +161,7 @@ func (s *state) mayCome(old *tarnv1.Assignment) bool {
 func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	w.stopPull()
 	w.unfollow()
-	w.s.episode = episode{wantPull: true, begun: time.Now(), touched: true, turn: time.Now().Add(w.s.turnPatience(old))}
+	w.s.episode = episode{wantPull: true, begun: time.Now(), touched: true, turn: time.Now().Add(w.s.turnPatience(old, w.cfg.Team.size()))}
 	if old.GetRole() != w.s.a.GetRole() { // an administrator may change the properties of an active replica
 		w.s.props = shareProperties{base: w.s.props.base, aliases: map[properties.Alias]bool{}}
 	}
@@ -266,7 +270,8 @@ func (w *Worker) act(ctx context.Context, a action) {
 		w.reportFence(a.kind, err)
 	}
 	if err != nil {
-		w.stale = true
+		// If all members of a large tree read their facts again, that would delay the one for which they wait.
+		w.stale = w.stale || !w.s.starting || !errors.Is(err, home.ErrWaits)
 		if ctx.Err() == nil {
 			w.failed(a.kind, err)
 		}

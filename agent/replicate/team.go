@@ -13,7 +13,7 @@ import (
 // stage is a member's position in the pause of a promotion.
 type stage int
 
-// A demotion passes from told to marked. A new owner is starting until it is served.
+// A demotion passes from told to marked. A new owner passes from starting to exporting, until it is served.
 const (
 	outside stage = iota
 	told
@@ -22,6 +22,8 @@ const (
 	measured
 	marked
 	starting
+	mounting
+	exporting
 )
 
 const (
@@ -39,7 +41,8 @@ const (
 type Team struct {
 	mu       sync.Mutex
 	stages   map[*Worker]stage
-	counts   [starting + 1]int
+	counts   [exporting + 1]int
+	largest  int           // the most members that were in one pause
 	changed  chan struct{} // closed when a stage has lost its last member
 	advanced time.Time
 	mounted  time.Time
@@ -63,6 +66,16 @@ func (t *Team) advance(k kind) {
 	if t.advanced = time.Now(); k == doMount {
 		t.mounted = t.advanced
 	}
+}
+
+// Exported notes that a member has made progress by an export at the service address.
+func (t *Team) Exported() { t.advance(doExport) }
+
+// size returns the number of members, as far as promotions have shown it.
+func (t *Team) size() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.largest
 }
 
 // sinceMount returns the time since a member was last mounted.
@@ -95,6 +108,7 @@ func (t *Team) move(w *Worker, to stage) {
 	if delete(t.stages, w); to != outside {
 		t.stages[w], t.advanced = to, time.Now()
 		t.counts[to]++
+		t.largest = max(t.largest, len(t.stages))
 	}
 	if from == outside {
 		return
@@ -109,11 +123,12 @@ func (t *Team) move(w *Worker, to stage) {
 	}
 }
 
-// reach moves a member of a demotion on to a later stage, and reports whether it did.
+// reach moves a member on to a later stage, and reports whether it did.
 func (t *Team) reach(w *Worker, s stage) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	moves := t.stages[w] != outside && t.stages[w] < s
+	at := t.stages[w]
+	moves := at != outside && at < s && (at >= starting) == (s >= starting) // a new assignment may have begun the other kind
 	if moves {
 		t.move(w, s)
 	}
@@ -187,7 +202,7 @@ func (t *Team) takeOnce(ctx context.Context, w *Worker, batch *finals) error {
 func (t *Team) starts(w *Worker) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.counts[starting] == 0 || time.Since(t.advanced) >= stagePatience {
+	if slices.Max(t.counts[starting:]) == 0 || time.Since(t.advanced) >= stagePatience {
 		return false
 	}
 	t.resting[w] = true
