@@ -40,6 +40,7 @@ var rules = []rule{
 
 	// streams, receiving side
 	{"incremental send stream requires -L", ErrStreamFlags},
+	{"destination contains large blocks", ErrStreamFlags},
 	{"IV set guid", ErrStreamFlags},
 	{"encryption key does not match", ErrKey},
 	{"failed to create encryption key", ErrKey},

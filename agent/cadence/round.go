@@ -50,7 +50,7 @@ func (c *Cadence) round(ctx context.Context) error {
 		return err
 	}
 	c.recordChangeTimes(unsure, there, begun)
-	batch := c.selectSnapshots(due, there, begun, exact, flushed)
+	batch := wholeSet(c.withSoundCursors(ctx, c.selectSnapshots(due, there, begun, exact, flushed)), due)
 	if len(batch) > 0 {
 		err = c.take(ctx, batch)
 	}
@@ -260,7 +260,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 			defer e.Notify()
 		}
 	}
-	return wholeSet(batch, due)
+	return batch
 }
 
 // nextSnapshot returns the name of the snapshot to take now, if any. A missing user's snapshot comes

@@ -122,12 +122,16 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 		names[i] = p.fullName()
 	}
 	asked := catalog.Now()
-	found, err := c.cfg.Engine.Named(ctx, names...)
+	found, err := c.cfg.Engine.Named(ctx, append(names, formerHeads(batch)...)...)
 	if err != nil {
 		return fmt.Errorf("read back snapshots: %w", err)
 	}
 	var gone []*entry
-	for i, v := range found {
+	replaced := slices.ContainsFunc(found[len(batch):], func(v zfs.Version) bool { return v.GUID == 0 })
+	if replaced {
+		return c.recheckCursors(ctx, batch, entries)
+	}
+	for i, v := range found[:len(batch)] {
 		if v.GUID == 0 {
 			gone = append(gone, entries[i])
 			continue

@@ -85,7 +85,7 @@ func codes() []coded {
 		{zfs.ErrStalled, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE, "look at the pool of this host; the next attempt goes on from what arrived, where the pool can"},
 		{zfs.ErrToolMissing, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE, "install the ZFS tools on this host"},
 		{zfs.ErrStreamRefused, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "look at the source host"},
-		{zfs.ErrStreamFlags, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "bring both hosts to versions of ZFS that fit, or create the replica anew"},
+		{zfs.ErrStreamFlags, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "`tarn replica mend SHARE/HOST` sends the copy anew, and keeps its states"},
 		{zfs.ErrBusy, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "close what is open on it"},
 		{home.ErrWaits, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "`tarn group show` lists their problems"},
 		{zfs.ErrHeld, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when nobody holds it"},

@@ -279,7 +279,10 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	if code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE {
 		sentence += w.historyAdvice()
 	}
-	return &tarnv1.ReplicaError{Code: code, Message: sentence, Since: timestamppb.New(worst.since), Retrying: true}
+	return &tarnv1.ReplicaError{
+		Code: code, Message: sentence, Since: timestamppb.New(worst.since), Retrying: true,
+		NeedsFullStream: of == doPull && errors.Is(worst.err, zfs.ErrStreamFlags),
+	}
 }
 
 func (w *Worker) refusalReport() *tarnv1.ReplicaError {

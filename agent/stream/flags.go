@@ -60,7 +60,7 @@ func (s *Server) flags(ctx context.Context, g Grant, req pullBody) (zfs.StreamFl
 			return zfs.StreamFlags{}, &zfs.Error{
 				Op: "send", Object: g.Dataset, Class: zfs.ErrStreamFlags,
 				Text: fmt.Sprintf("streams of this replica are %s, this host sends %s, the receiver takes %s", kept, can, able),
-				Next: "bring both hosts to a version of ZFS that can, or delete the replica and create it anew",
+				Next: "bring both hosts to a version of ZFS that can",
 			}
 		}
 		return *kept, nil

@@ -151,6 +151,9 @@ func (s *Server) estimate(ctx context.Context, req pullBody, p plan, sr zfs.Send
 }
 
 func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, req pullBody) (plan, error) {
+	if doubtful := naming.DoubtfulCursors(versions); len(doubtful) > 0 {
+		versions = slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return slices.Contains(doubtful, v) })
+	}
 	if versions = upTo(versions, g.Until, req.Have); g.LastOnly {
 		versions = lastOnly(versions, req.Have)
 	}

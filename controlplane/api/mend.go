@@ -40,7 +40,7 @@ func (s *replicas) MendReplica(ctx context.Context, req *tarnv1.MendReplicaReque
 	}
 	pool, _ := s.Soft.Pool(r.GetHostId(), r.GetPool())
 	if out.NeededBytes, out.FreeBytes = s.sourceBytes(v, damaged), int64(pool.GetFreeCapacityGib()*(1<<30)); out.GetNeededBytes() > out.GetFreeBytes() {
-		return nil, gate.Refused(cause.NoPlace, "", "a new copy needs up to %s beside the damaged one, and its pool has %s free: add space, or make a copy elsewhere with `tarn replica create %s --to HOST`",
+		return nil, gate.Refused(cause.NoPlace, "", "a new copy needs up to %s beside the present one, and its pool has %s free: add space, or make a copy elsewhere with `tarn replica create %s --to HOST`",
 			display.Bytes(out.GetNeededBytes()), display.Bytes(out.GetFreeBytes()), r.GetShareId())
 	}
 	if !req.GetDryRun() {
@@ -49,7 +49,8 @@ func (s *replicas) MendReplica(ctx context.Context, req *tarnv1.MendReplicaReque
 	return out, err
 }
 
-// damagedParts returns those of a copy and of its members' copies that ZFS names as damaged, or all if it names no dataset.
+// damagedParts returns those of a copy and of its members' copies that ZFS names as damaged, or that refuse all
+// increments. It returns all if ZFS has found damage, and names no dataset.
 func (s *replicas) damagedParts(v *raftfsm.View, r *tarnv1.Replica) ([]*tarnv1.Replica, error) {
 	share, _ := v.Share(r.GetShareId())
 	if share.GetFencing().GetOwnerReplicaId() == r.GetId() || raftfsm.Mirrored(share) {
@@ -61,7 +62,10 @@ func (s *replicas) damagedParts(v *raftfsm.View, r *tarnv1.Replica) ([]*tarnv1.R
 			all = append(all, beside)
 		}
 	}
-	named := slices.DeleteFunc(slices.Clone(all), func(part *tarnv1.Replica) bool { return !reconcile.Damaged(s.Soft.FreshReport(part, time.Now())) })
+	named := slices.DeleteFunc(slices.Clone(all), func(part *tarnv1.Replica) bool {
+		report := s.Soft.FreshReport(part, time.Now())
+		return !reconcile.Damaged(report) && !report.GetError().GetNeedsFullStream()
+	})
 	switch {
 	case len(named) > 0:
 		return named, nil

@@ -101,3 +101,19 @@ func TestThingsThatEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestMendOfACopyThatRefusesIncrements(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	share, target := s.AddPromotableShare(s.Operator())
+	owner, _ := s.FSM.View().Replica(s.Fencing(share).GetOwnerReplicaId())
+	s.reportWithPool(owner, 50, &tarnv1.ReplicaReport{Writable: true})
+	for _, needed := range []bool{false, true} {
+		refusal := &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, Retrying: true, NeedsFullStream: needed}
+		s.reportWithPool(target, 50, &tarnv1.ReplicaReport{DatasetGuid: 9, Error: refusal})
+		_, err := s.Operator().Replicas.MendReplica(t.Context(), &tarnv1.MendReplicaRequest{Id: target.GetId()})
+		if stored, _ := s.FSM.View().Replica(target.GetId()); (stored.GetDamagedGuid() == 9) != needed {
+			t.Errorf("needed %t: ordered %d, %v", needed, stored.GetDamagedGuid(), err)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -66,6 +67,9 @@ func (s *replicas) RecoverShares(ctx context.Context, req *tarnv1.RecoverSharesR
 	}
 	if out.Left = left; err != nil {
 		return nil, err
+	}
+	if req.GetDryRun() && req.GetAt() == nil {
+		r.nameNewerCopies(ctx, items)
 	}
 	return out, nil
 }
@@ -137,6 +141,37 @@ func (r *recovering) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error
 		}
 	}
 	return out, nil
+}
+
+// otherCopiesPatience is how long a plan waits for the hosts from which it does not recover.
+const otherCopiesPatience = 30 * time.Second
+
+// nameNewerCopies asks all hosts that may have copies of the items.
+func (r *recovering) nameNewerCopies(ctx context.Context, items []*recovery.Item) {
+	var hosts []*tarnv1.Host
+	for h := range r.v.Hosts() {
+		if slices.ContainsFunc(items, func(item *recovery.Item) bool { return item.MayHaveCopyOn(h) }) {
+			hosts = append(hosts, h)
+		}
+	}
+	answers := make([]*tarnv1.CopiesAnswer, len(hosts))
+	var asking sync.WaitGroup
+	for i, h := range hosts {
+		if h.GetState() == tarnv1.HostState_HOST_STATE_DOWN || h.GetCapabilities()[raftfsm.RecoveryCapability] != "true" {
+			continue
+		}
+		asking.Go(func() {
+			question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: &tarnv1.CopiesQuestion{}}}
+			answer, _ := r.inquire(ctx, r.v, h.GetId(), question, durationpb.New(otherCopiesPatience)) // the plan calls its copies unknown
+			answers[i] = answer.GetCopies()
+		})
+	}
+	asking.Wait()
+	for _, item := range items {
+		for i, h := range hosts {
+			item.NewerCopies = append(item.NewerCopies, item.NewerOn(h, answers[i])...)
+		}
+	}
 }
 
 // begin proposes the recovery of one share or group.

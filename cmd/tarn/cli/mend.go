@@ -44,6 +44,6 @@ func (c *replicaMend) Run(ctx context.Context, a *app, api *client.Client) error
 	if _, err := a.awaitInSync(ctx, waitFlags{Timeout: c.Timeout}, id); err != nil {
 		return err
 	}
-	a.PrintResult(id, "%s is a new copy. ZFS counts the errors until the old one is purged; see `tarn runbook damaged data`", command.Printable(c.Replica))
+	a.PrintResult(id, "%s is a new copy. If the old one is damaged, ZFS counts its errors until it is purged; see `tarn runbook damaged data`", command.Printable(c.Replica))
 	return nil
 }

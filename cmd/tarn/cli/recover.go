@@ -5,11 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -234,6 +232,9 @@ func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req 
 		question = givenUpQuestion
 		a.warnOfLiving(ctx, hosts...)
 	}
+	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetNewerCopies()) > 0 }) {
+		question += " The later states of other copies, named above, do not come back."
+	}
 	if err := a.Confirm(ctx, c.Yes, "%s", question); err != nil {
 		return nil, err
 	}
@@ -255,87 +256,6 @@ func treePath(s *tarnv1.RecoveredShare) string {
 		return path
 	}
 	return "/" + s.GetDataset()
-}
-
-// printRecovery prints the shares of a plan.
-func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) {
-	for _, s := range plan.GetShares() {
-		verb := map[tarnv1.RecoveryKind]string{
-			tarnv1.RecoveryKind_RECOVERY_KIND_LOST: "comes back", tarnv1.RecoveryKind_RECOVERY_KIND_FOUND: "is not in the cluster, and comes back without access rules",
-			tarnv1.RecoveryKind_RECOVERY_KIND_NEW: "is a new share, without the former path, address and access rules, and without a copy", tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN: "is back, or on its way",
-		}[s.GetKind()]
-		if len(s.GetRecorded()) > 0 && s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_NEW {
-			verb = "comes back from the backup " + strconv.Quote(cmp.Or(firstRow(s).GetName(), s.GetName())) + ", and is no share afterwards"
-		}
-		fmt.Fprintf(w, "%q %s: %s with %s, %s\n", s.GetName(), verb, command.Plural(int(s.GetDatasets()), "dataset"), command.Plural(int(s.GetStates()), "state"), bytesText(s.GetUsedBytes()))
-		if s.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN || s.GetObstacle() != "" {
-			printRecovered(w, req, s)
-		} else if req.GetBeside() && req.GetInto() == "" {
-			fmt.Fprintln(w, "  --into DATASET makes another share of the copy")
-		}
-	}
-	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetRecorded()) == 0 }) {
-		fmt.Fprintln(w, "No recovered state is pruned for 30 days. A recovery from an off-site host withdraws all orders that wait there.")
-	}
-	if slices.ContainsFunc(plan.GetShares(), hasFormerHosts) {
-		fmt.Fprintln(w, formerHostsWarning)
-	}
-}
-
-func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
-	backup := len(s.GetRecorded()) > 0
-	if backup {
-		fmt.Fprintf(w, "  it is the dataset %s on %s, and is not mounted. --dry-run prints the commands that follow its arrival\n", s.GetDataset(), req.GetToHost())
-	} else if s.GetDataset() != "" {
-		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
-	}
-	fmt.Fprintf(w, "  it goes on from the state of %s\n", localText(s.GetMoment()))
-	printRows(w, s.GetRows())
-	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {
-		fmt.Fprintf(w, "  each dataset has its newest state at or before that time; the oldest of those is of %s\n", localText(first))
-	}
-	if s.GetNoCommonMoment() {
-		fmt.Fprintln(w, "  no moment is recorded that all members have. Each goes on from its newest state, so they may not fit together")
-	}
-	if newer := s.GetNewerMembers(); len(newer) > 0 {
-		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", command.SomeOf(newer))
-	}
-	if s.GetGroup() && !backup {
-		fmt.Fprintf(w, "  unless you are root on that host, first run there: tarn allow-dataset -r %s %s\n", shellWord(s.GetDataset()), shellWord(treePath(s)))
-	}
-	if len(s.GetGivenUp()) > 0 {
-		fmt.Fprintf(w, "  its replicas on %s count as lost\n", strings.Join(s.GetGivenUp(), ", "))
-	}
-	if s.GetObstacle() != "" {
-		fmt.Fprintf(w, "  it cannot come back now: %s\n", command.Printable(s.GetObstacle()))
-	}
-}
-
-// printLeft names each copy that a recovery leaves behind, with the command that brings it.
-func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) {
-	host, _, _ := strings.Cut(req.GetFromHost(), "#")
-	for _, c := range plan.GetLeft() {
-		if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY && c.GetMissing() {
-			fmt.Fprintf(w, "not recovered: %s has no copy of %q. Another host or disk may have one: tarn recover %s --from HOST\n", req.GetFromHost(), c.GetName(), shellWord(c.GetName()))
-			continue
-		} else if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_EXCLUDED {
-			fmt.Fprintf(w, "not in the copy: %q is excluded, or belongs to another share\n", c.GetName())
-			continue
-		} else if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY {
-			fmt.Fprintf(w, "not recovered: %q is lost, and %s has no complete copy that fits\n", c.GetName(), host)
-			continue
-		}
-		kind := map[tarnv1.LeftReason]string{
-			tarnv1.LeftReason_LEFT_REASON_DIVERGENT: "a divergent copy", tarnv1.LeftReason_LEFT_REASON_FORMER: "a former share or member",
-			tarnv1.LeftReason_LEFT_REASON_OLDER: "an older copy", tarnv1.LeftReason_LEFT_REASON_UNLABELLED: "a copy without a description",
-			tarnv1.LeftReason_LEFT_REASON_BACKUP: "a backup", tarnv1.LeftReason_LEFT_REASON_NO_STATE: "a dataset without such a state, but",
-			tarnv1.LeftReason_LEFT_REASON_NOT_ASKED: "a dataset below it", tarnv1.LeftReason_LEFT_REASON_MOVED: "a dataset that was moved there later,",
-		}[c.GetReason()]
-		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, localText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
-	}
-	for _, pool := range plan.GetAbsentPools() {
-		fmt.Fprintf(w, "pool %s of %s is not imported, so its copies are not known\n", pool, host)
-	}
 }
 
 // incomplete returns the error for a recovery that has not brought all that it was to bring, or nil.

@@ -3814,8 +3814,10 @@ type RecoveredShare struct {
 	Rows []*RecoveredDataset `protobuf:"bytes,440,rep,name=rows,proto3" json:"rows,omitempty"`
 	// The copy of a group has no moment that all members share, so each goes on from its newest state.
 	NoCommonMoment bool `protobuf:"varint,470,opt,name=no_common_moment,json=noCommonMoment,proto3" json:"no_common_moment,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only in a dry run without a time: the other copies that have later states, or that may have some.
+	NewerCopies   []*NewerCopy `protobuf:"bytes,540,rep,name=newer_copies,json=newerCopies,proto3" json:"newer_copies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecoveredShare) Reset() {
@@ -3974,6 +3976,92 @@ func (x *RecoveredShare) GetNoCommonMoment() bool {
 	return false
 }
 
+func (x *RecoveredShare) GetNewerCopies() []*NewerCopy {
+	if x != nil {
+		return x.NewerCopies
+	}
+	return nil
+}
+
+// NewerCopy is a copy that a recovery does not use.
+type NewerCopy struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Host    string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Pool    string                 `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	Offsite bool                   `protobuf:"varint,3,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// Its newest state. Unset if its host does not answer, or its pool is not imported.
+	NewestAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=newest_at,json=newestAt,proto3" json:"newest_at,omitempty"`
+	// The id by which a recovery names it.
+	ShareId       string `protobuf:"bytes,5,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewerCopy) Reset() {
+	*x = NewerCopy{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewerCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewerCopy) ProtoMessage() {}
+
+func (x *NewerCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewerCopy.ProtoReflect.Descriptor instead.
+func (*NewerCopy) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *NewerCopy) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *NewerCopy) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *NewerCopy) GetOffsite() bool {
+	if x != nil {
+		return x.Offsite
+	}
+	return false
+}
+
+func (x *NewerCopy) GetNewestAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NewestAt
+	}
+	return nil
+}
+
+func (x *NewerCopy) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
 // RecoveredDataset is one dataset of a recovery.
 type RecoveredDataset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3995,7 +4083,7 @@ type RecoveredDataset struct {
 
 func (x *RecoveredDataset) Reset() {
 	*x = RecoveredDataset{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4095,7 @@ func (x *RecoveredDataset) String() string {
 func (*RecoveredDataset) ProtoMessage() {}
 
 func (x *RecoveredDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4108,7 @@ func (x *RecoveredDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveredDataset.ProtoReflect.Descriptor instead.
 func (*RecoveredDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RecoveredDataset) GetName() string {
@@ -4084,7 +4172,7 @@ type LeftCopy struct {
 
 func (x *LeftCopy) Reset() {
 	*x = LeftCopy{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4096,7 +4184,7 @@ func (x *LeftCopy) String() string {
 func (*LeftCopy) ProtoMessage() {}
 
 func (x *LeftCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4109,7 +4197,7 @@ func (x *LeftCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftCopy.ProtoReflect.Descriptor instead.
 func (*LeftCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LeftCopy) GetName() string {
@@ -4174,7 +4262,7 @@ type SetReplicaKeepRequest struct {
 
 func (x *SetReplicaKeepRequest) Reset() {
 	*x = SetReplicaKeepRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4186,7 +4274,7 @@ func (x *SetReplicaKeepRequest) String() string {
 func (*SetReplicaKeepRequest) ProtoMessage() {}
 
 func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +4287,7 @@ func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaKeepRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicaKeepRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetReplicaKeepRequest) GetId() string {
@@ -4245,7 +4333,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4257,7 +4345,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4270,7 +4358,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListReplicasRequest) GetLimit() int32 {
@@ -4361,7 +4449,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4461,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4474,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -4434,7 +4522,7 @@ type PromoteReplicaRequest struct {
 
 func (x *PromoteReplicaRequest) Reset() {
 	*x = PromoteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4446,7 +4534,7 @@ func (x *PromoteReplicaRequest) String() string {
 func (*PromoteReplicaRequest) ProtoMessage() {}
 
 func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4459,7 +4547,7 @@ func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PromoteReplicaRequest) GetId() string {
@@ -4523,7 +4611,7 @@ type PromoteReplicaResponse struct {
 
 func (x *PromoteReplicaResponse) Reset() {
 	*x = PromoteReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +4623,7 @@ func (x *PromoteReplicaResponse) String() string {
 func (*PromoteReplicaResponse) ProtoMessage() {}
 
 func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4548,7 +4636,7 @@ func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PromoteReplicaResponse) GetReplica() *Replica {
@@ -4589,7 +4677,7 @@ type PromotionPreview struct {
 
 func (x *PromotionPreview) Reset() {
 	*x = PromotionPreview{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4601,7 +4689,7 @@ func (x *PromotionPreview) String() string {
 func (*PromotionPreview) ProtoMessage() {}
 
 func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4614,7 +4702,7 @@ func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionPreview.ProtoReflect.Descriptor instead.
 func (*PromotionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PromotionPreview) GetObstacle() string {
@@ -4657,7 +4745,7 @@ type GetPromotionRequest struct {
 
 func (x *GetPromotionRequest) Reset() {
 	*x = GetPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +4757,7 @@ func (x *GetPromotionRequest) String() string {
 func (*GetPromotionRequest) ProtoMessage() {}
 
 func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +4770,7 @@ func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPromotionRequest.ProtoReflect.Descriptor instead.
 func (*GetPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetPromotionRequest) GetOpId() string {
@@ -4716,7 +4804,7 @@ type ListPromotionsRequest struct {
 
 func (x *ListPromotionsRequest) Reset() {
 	*x = ListPromotionsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4728,7 +4816,7 @@ func (x *ListPromotionsRequest) String() string {
 func (*ListPromotionsRequest) ProtoMessage() {}
 
 func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4741,7 +4829,7 @@ func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsRequest.ProtoReflect.Descriptor instead.
 func (*ListPromotionsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListPromotionsRequest) GetShareId() string {
@@ -4767,7 +4855,7 @@ type ListPromotionsResponse struct {
 
 func (x *ListPromotionsResponse) Reset() {
 	*x = ListPromotionsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +4867,7 @@ func (x *ListPromotionsResponse) String() string {
 func (*ListPromotionsResponse) ProtoMessage() {}
 
 func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +4880,7 @@ func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsResponse.ProtoReflect.Descriptor instead.
 func (*ListPromotionsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListPromotionsResponse) GetPromotions() []*Promotion {
@@ -4812,7 +4900,7 @@ type CancelPromotionRequest struct {
 
 func (x *CancelPromotionRequest) Reset() {
 	*x = CancelPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4824,7 +4912,7 @@ func (x *CancelPromotionRequest) String() string {
 func (*CancelPromotionRequest) ProtoMessage() {}
 
 func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4837,7 +4925,7 @@ func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotionRequest.ProtoReflect.Descriptor instead.
 func (*CancelPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CancelPromotionRequest) GetShareId() string {
@@ -4865,7 +4953,7 @@ type DeleteReplicaRequest struct {
 
 func (x *DeleteReplicaRequest) Reset() {
 	*x = DeleteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4877,7 +4965,7 @@ func (x *DeleteReplicaRequest) String() string {
 func (*DeleteReplicaRequest) ProtoMessage() {}
 
 func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4890,7 +4978,7 @@ func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteReplicaRequest) GetId() string {
@@ -4924,7 +5012,7 @@ type UnmanageReplicaRequest struct {
 
 func (x *UnmanageReplicaRequest) Reset() {
 	*x = UnmanageReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5024,7 @@ func (x *UnmanageReplicaRequest) String() string {
 func (*UnmanageReplicaRequest) ProtoMessage() {}
 
 func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5037,7 @@ func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UnmanageReplicaRequest) GetId() string {
@@ -4984,7 +5072,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5084,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5097,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CreateSnapshotRequest) GetId() string {
@@ -5076,7 +5164,7 @@ type ManageSnapshotRequest struct {
 
 func (x *ManageSnapshotRequest) Reset() {
 	*x = ManageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5088,7 +5176,7 @@ func (x *ManageSnapshotRequest) String() string {
 func (*ManageSnapshotRequest) ProtoMessage() {}
 
 func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5101,7 +5189,7 @@ func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*ManageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ManageSnapshotRequest) GetId() string {
@@ -5156,7 +5244,7 @@ type UnmanageSnapshotRequest struct {
 
 func (x *UnmanageSnapshotRequest) Reset() {
 	*x = UnmanageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5168,7 +5256,7 @@ func (x *UnmanageSnapshotRequest) String() string {
 func (*UnmanageSnapshotRequest) ProtoMessage() {}
 
 func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5181,7 +5269,7 @@ func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UnmanageSnapshotRequest) GetId() string {
@@ -5213,7 +5301,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5225,7 +5313,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5238,7 +5326,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListSnapshotsRequest) GetLimit() int32 {
@@ -5301,7 +5389,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5313,7 +5401,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5326,7 +5414,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -5363,7 +5451,7 @@ type UpdateSnapshotRequest struct {
 
 func (x *UpdateSnapshotRequest) Reset() {
 	*x = UpdateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5375,7 +5463,7 @@ func (x *UpdateSnapshotRequest) String() string {
 func (*UpdateSnapshotRequest) ProtoMessage() {}
 
 func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5388,7 +5476,7 @@ func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *UpdateSnapshotRequest) GetId() string {
@@ -5437,7 +5525,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5449,7 +5537,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5462,7 +5550,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DeleteSnapshotRequest) GetId() string {
@@ -5492,7 +5580,7 @@ type ListSnapshotInstancesRequest struct {
 
 func (x *ListSnapshotInstancesRequest) Reset() {
 	*x = ListSnapshotInstancesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5504,7 +5592,7 @@ func (x *ListSnapshotInstancesRequest) String() string {
 func (*ListSnapshotInstancesRequest) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5517,7 +5605,7 @@ func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListSnapshotInstancesRequest) GetLimit() int32 {
@@ -5565,7 +5653,7 @@ type ListSnapshotInstancesResponse struct {
 
 func (x *ListSnapshotInstancesResponse) Reset() {
 	*x = ListSnapshotInstancesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5577,7 +5665,7 @@ func (x *ListSnapshotInstancesResponse) String() string {
 func (*ListSnapshotInstancesResponse) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5590,7 +5678,7 @@ func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListSnapshotInstancesResponse) GetSnapshotInstances() []*SnapshotInstance {
@@ -5626,7 +5714,7 @@ type AllowAccessRequest struct {
 
 func (x *AllowAccessRequest) Reset() {
 	*x = AllowAccessRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5638,7 +5726,7 @@ func (x *AllowAccessRequest) String() string {
 func (*AllowAccessRequest) ProtoMessage() {}
 
 func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5651,7 +5739,7 @@ func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccessRequest.ProtoReflect.Descriptor instead.
 func (*AllowAccessRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AllowAccessRequest) GetId() string {
@@ -5725,7 +5813,7 @@ type CreateLockRequest struct {
 
 func (x *CreateLockRequest) Reset() {
 	*x = CreateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5737,7 +5825,7 @@ func (x *CreateLockRequest) String() string {
 func (*CreateLockRequest) ProtoMessage() {}
 
 func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5750,7 +5838,7 @@ func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
 func (*CreateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CreateLockRequest) GetId() string {
@@ -5802,7 +5890,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +5902,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +5915,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListLocksRequest) GetLimit() int32 {
@@ -5875,7 +5963,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5887,7 +5975,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5900,7 +5988,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListLocksResponse) GetLocks() []*Lock {
@@ -5929,7 +6017,7 @@ type UpdateLockRequest struct {
 
 func (x *UpdateLockRequest) Reset() {
 	*x = UpdateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5941,7 +6029,7 @@ func (x *UpdateLockRequest) String() string {
 func (*UpdateLockRequest) ProtoMessage() {}
 
 func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5954,7 +6042,7 @@ func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
 func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *UpdateLockRequest) GetId() string {
@@ -5988,7 +6076,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6088,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6101,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -6039,7 +6127,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6139,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6064,7 +6152,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -6086,7 +6174,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6098,7 +6186,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6111,7 +6199,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -6148,7 +6236,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6160,7 +6248,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6173,7 +6261,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -6209,7 +6297,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6221,7 +6309,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6234,7 +6322,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -6281,7 +6369,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6293,7 +6381,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6306,7 +6394,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -6375,7 +6463,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6387,7 +6475,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6400,7 +6488,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -6433,7 +6521,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6445,7 +6533,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6458,7 +6546,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -6504,7 +6592,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6516,7 +6604,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6529,7 +6617,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -6580,7 +6668,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6592,7 +6680,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6605,7 +6693,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -6744,7 +6832,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6756,7 +6844,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6769,7 +6857,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -6815,7 +6903,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6827,7 +6915,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6840,7 +6928,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -6889,7 +6977,7 @@ type ReplicaRetention struct {
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6901,7 +6989,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6914,7 +7002,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -6981,7 +7069,7 @@ type GetShareHistoryRequest struct {
 
 func (x *GetShareHistoryRequest) Reset() {
 	*x = GetShareHistoryRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6993,7 +7081,7 @@ func (x *GetShareHistoryRequest) String() string {
 func (*GetShareHistoryRequest) ProtoMessage() {}
 
 func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7006,7 +7094,7 @@ func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetShareHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetShareHistoryRequest) GetId() string {
@@ -7052,7 +7140,7 @@ type ShareHistory struct {
 
 func (x *ShareHistory) Reset() {
 	*x = ShareHistory{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7152,7 @@ func (x *ShareHistory) String() string {
 func (*ShareHistory) ProtoMessage() {}
 
 func (x *ShareHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7077,7 +7165,7 @@ func (x *ShareHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareHistory.ProtoReflect.Descriptor instead.
 func (*ShareHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ShareHistory) GetShareId() string {
@@ -7124,7 +7212,7 @@ type HistorySource struct {
 
 func (x *HistorySource) Reset() {
 	*x = HistorySource{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7136,7 +7224,7 @@ func (x *HistorySource) String() string {
 func (*HistorySource) ProtoMessage() {}
 
 func (x *HistorySource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7149,7 +7237,7 @@ func (x *HistorySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySource.ProtoReflect.Descriptor instead.
 func (*HistorySource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *HistorySource) GetReplicaId() string {
@@ -7200,7 +7288,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7212,7 +7300,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7225,7 +7313,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -7267,7 +7355,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7279,7 +7367,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7292,7 +7380,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -7320,7 +7408,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7332,7 +7420,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7345,7 +7433,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -7373,7 +7461,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[92]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7385,7 +7473,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[92]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7398,7 +7486,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{92}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -7425,7 +7513,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[93]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7437,7 +7525,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[93]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7450,7 +7538,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{93}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -7472,7 +7560,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[94]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7484,7 +7572,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[94]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7497,7 +7585,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{94}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -7527,7 +7615,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[95]
+	mi := &file_tarn_v1_shares_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7539,7 +7627,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[95]
+	mi := &file_tarn_v1_shares_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7552,7 +7640,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{95}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -7588,7 +7676,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[96]
+	mi := &file_tarn_v1_shares_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7600,7 +7688,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[96]
+	mi := &file_tarn_v1_shares_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7613,7 +7701,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{96}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -7647,7 +7735,7 @@ type MendReplicaRequest struct {
 
 func (x *MendReplicaRequest) Reset() {
 	*x = MendReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[97]
+	mi := &file_tarn_v1_shares_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7659,7 +7747,7 @@ func (x *MendReplicaRequest) String() string {
 func (*MendReplicaRequest) ProtoMessage() {}
 
 func (x *MendReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[97]
+	mi := &file_tarn_v1_shares_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7672,7 +7760,7 @@ func (x *MendReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendReplicaRequest.ProtoReflect.Descriptor instead.
 func (*MendReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{97}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *MendReplicaRequest) GetId() string {
@@ -7702,7 +7790,7 @@ type MendReplicaResponse struct {
 
 func (x *MendReplicaResponse) Reset() {
 	*x = MendReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[98]
+	mi := &file_tarn_v1_shares_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7714,7 +7802,7 @@ func (x *MendReplicaResponse) String() string {
 func (*MendReplicaResponse) ProtoMessage() {}
 
 func (x *MendReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[98]
+	mi := &file_tarn_v1_shares_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7727,7 +7815,7 @@ func (x *MendReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendReplicaResponse.ProtoReflect.Descriptor instead.
 func (*MendReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{98}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *MendReplicaResponse) GetNames() []string {
@@ -8113,7 +8201,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
-	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xd6\x05\n" +
+	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\x8e\x06\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -8134,10 +8222,17 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\brecorded\x18\xae\x03 \x03(\v2%.tarn.v1.RecoveredShare.RecordedEntryR\brecorded\x127\n" +
 	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x12.\n" +
 	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x12)\n" +
-	"\x10no_common_moment\x18\xd6\x03 \x01(\bR\x0enoCommonMoment\x1aU\n" +
+	"\x10no_common_moment\x18\xd6\x03 \x01(\bR\x0enoCommonMoment\x126\n" +
+	"\fnewer_copies\x18\x9c\x04 \x03(\v2\x12.tarn.v1.NewerCopyR\vnewerCopies\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xd4\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xa1\x01\n" +
+	"\tNewerCopy\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
+	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x18\n" +
+	"\aoffsite\x18\x03 \x01(\bR\aoffsite\x127\n" +
+	"\tnewest_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnewestAt\x12\x19\n" +
+	"\bshare_id\x18\x05 \x01(\tR\ashareId\"\xd4\x01\n" +
 	"\x10RecoveredDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12+\n" +
@@ -8604,7 +8699,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
@@ -8655,420 +8750,423 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*RecoverSharesRequest)(nil),          // 46: tarn.v1.RecoverSharesRequest
 	(*Recovery)(nil),                      // 47: tarn.v1.Recovery
 	(*RecoveredShare)(nil),                // 48: tarn.v1.RecoveredShare
-	(*RecoveredDataset)(nil),              // 49: tarn.v1.RecoveredDataset
-	(*LeftCopy)(nil),                      // 50: tarn.v1.LeftCopy
-	(*SetReplicaKeepRequest)(nil),         // 51: tarn.v1.SetReplicaKeepRequest
-	(*ListReplicasRequest)(nil),           // 52: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 53: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 54: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 55: tarn.v1.PromoteReplicaResponse
-	(*PromotionPreview)(nil),              // 56: tarn.v1.PromotionPreview
-	(*GetPromotionRequest)(nil),           // 57: tarn.v1.GetPromotionRequest
-	(*ListPromotionsRequest)(nil),         // 58: tarn.v1.ListPromotionsRequest
-	(*ListPromotionsResponse)(nil),        // 59: tarn.v1.ListPromotionsResponse
-	(*CancelPromotionRequest)(nil),        // 60: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 61: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 62: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 63: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 64: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 65: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 66: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 67: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 68: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 69: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 70: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 71: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 72: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 73: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 74: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 75: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 76: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 77: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 78: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 79: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 80: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 81: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 82: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 83: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 84: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 85: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 86: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 87: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 88: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 89: tarn.v1.ReplicaRetention
-	(*GetShareHistoryRequest)(nil),        // 90: tarn.v1.GetShareHistoryRequest
-	(*ShareHistory)(nil),                  // 91: tarn.v1.ShareHistory
-	(*HistorySource)(nil),                 // 92: tarn.v1.HistorySource
-	(*ListDivergentCopiesRequest)(nil),    // 93: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 94: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 95: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 96: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 97: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 98: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 99: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 100: tarn.v1.PurgeDivergentCopyRequest
-	(*MendReplicaRequest)(nil),            // 101: tarn.v1.MendReplicaRequest
-	(*MendReplicaResponse)(nil),           // 102: tarn.v1.MendReplicaResponse
-	nil,                                   // 103: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 104: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 105: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 106: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 107: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 108: tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	nil,                                   // 109: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 110: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 111: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 112: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 113: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 114: tarn.v1.RecoveredShare.RecordedEntry
-	nil,                                   // 115: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 116: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 117: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 118: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 119: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 120: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 121: tarn.v1.Tree
-	(*WantedCopy)(nil),                    // 122: tarn.v1.WantedCopy
-	(*durationpb.Duration)(nil),           // 123: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 124: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 125: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 126: tarn.v1.Share
-	(*AccessRule)(nil),                    // 127: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 128: tarn.v1.Replica
-	(Status)(0),                           // 129: tarn.v1.Status
-	(*FieldViolation)(nil),                // 130: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 131: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 132: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 133: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 134: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 135: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 136: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 137: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 138: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 139: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 140: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 141: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 142: tarn.v1.LockAction
-	(*Lock)(nil),                          // 143: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 144: tarn.v1.UserMessage
-	(*Host)(nil),                          // 145: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 146: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 147: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 148: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 149: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 150: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 151: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 152: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 153: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 154: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 155: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 156: tarn.v1.DivergentDetail
+	(*NewerCopy)(nil),                     // 49: tarn.v1.NewerCopy
+	(*RecoveredDataset)(nil),              // 50: tarn.v1.RecoveredDataset
+	(*LeftCopy)(nil),                      // 51: tarn.v1.LeftCopy
+	(*SetReplicaKeepRequest)(nil),         // 52: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 53: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 54: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 55: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 56: tarn.v1.PromoteReplicaResponse
+	(*PromotionPreview)(nil),              // 57: tarn.v1.PromotionPreview
+	(*GetPromotionRequest)(nil),           // 58: tarn.v1.GetPromotionRequest
+	(*ListPromotionsRequest)(nil),         // 59: tarn.v1.ListPromotionsRequest
+	(*ListPromotionsResponse)(nil),        // 60: tarn.v1.ListPromotionsResponse
+	(*CancelPromotionRequest)(nil),        // 61: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 62: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 63: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 64: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 65: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 66: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 67: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 68: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 69: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 70: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 71: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 72: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 73: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 74: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 75: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 76: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 77: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 78: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 79: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 80: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 81: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 82: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 83: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 84: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 85: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 86: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 87: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 88: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 89: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 90: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 91: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 92: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 93: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 94: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 95: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 96: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 97: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 98: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 99: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 100: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 101: tarn.v1.PurgeDivergentCopyRequest
+	(*MendReplicaRequest)(nil),            // 102: tarn.v1.MendReplicaRequest
+	(*MendReplicaResponse)(nil),           // 103: tarn.v1.MendReplicaResponse
+	nil,                                   // 104: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 105: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 106: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 107: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 108: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 109: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 110: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 111: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 112: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 113: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 114: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 115: tarn.v1.RecoveredShare.RecordedEntry
+	nil,                                   // 116: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 117: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 118: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 119: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 120: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 121: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 122: tarn.v1.Tree
+	(*WantedCopy)(nil),                    // 123: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 124: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 125: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 126: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 127: tarn.v1.Share
+	(*AccessRule)(nil),                    // 128: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 129: tarn.v1.Replica
+	(Status)(0),                           // 130: tarn.v1.Status
+	(*FieldViolation)(nil),                // 131: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 132: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 133: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 134: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 135: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 136: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 137: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 138: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 139: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 140: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 141: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 142: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 143: tarn.v1.LockAction
+	(*Lock)(nil),                          // 144: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 145: tarn.v1.UserMessage
+	(*Host)(nil),                          // 146: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 147: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 148: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 149: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 150: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 151: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 152: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 153: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 154: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 155: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 156: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 157: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	103, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	104, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	119, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	104, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	105, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	106, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	120, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	107, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	121, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	108, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	122, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	120, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	105, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	106, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	107, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	121, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	108, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	122, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	109, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	123, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
 	14,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	123, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	109, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	123, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	124, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	125, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	124, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	123, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	124, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	110, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	124, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	125, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	126, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	125, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	124, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
 	18,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
 	20,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	126, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	127, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	128, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	127, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	128, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	129, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
 	17,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	0,   // 26: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	129, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	110, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	126, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	130, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	111, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	127, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
 	24,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
 	1,   // 31: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	111, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	126, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	112, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	127, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
 	28,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
 	29,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	130, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	131, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
 	30,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
 	0,   // 38: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
 	28,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	120, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	112, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	129, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	131, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	132, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	113, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	133, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	133, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	120, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	121, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	113, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	130, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	132, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	133, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	114, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	134, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	134, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	121, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
 	48,  // 49: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	50,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	51,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
 	2,   // 51: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	120, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	114, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	120, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	49,  // 55: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	134, // 56: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
-	3,   // 57: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	120, // 58: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 59: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	131, // 60: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	129, // 61: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	128, // 62: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	135, // 63: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	123, // 64: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	128, // 65: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	136, // 66: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	135, // 67: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 68: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 69: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	137, // 70: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	115, // 71: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	120, // 72: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	116, // 73: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 74: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	129, // 75: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	138, // 76: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	139, // 77: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 78: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	140, // 79: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	141, // 80: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	117, // 81: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	142, // 82: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	142, // 83: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 84: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	143, // 85: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	142, // 86: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 87: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	127, // 88: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	141, // 89: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	139, // 90: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	118, // 91: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 92: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	144, // 93: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	123, // 94: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	86,  // 95: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	120, // 96: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	126, // 97: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	128, // 98: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	138, // 99: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	144, // 100: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	145, // 101: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	123, // 102: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	89,  // 103: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	123, // 104: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	131, // 105: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	146, // 106: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	120, // 107: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	123, // 108: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	147, // 109: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	92,  // 110: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	148, // 111: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 112: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	149, // 113: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 114: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	150, // 115: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	123, // 116: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	151, // 117: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	152, // 118: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	6,   // 119: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	5,   // 120: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	7,   // 121: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	9,   // 122: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	5,   // 123: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	10,  // 124: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	11,  // 125: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	12,  // 126: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	12,  // 127: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	31,  // 128: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	31,  // 129: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	13,  // 130: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	5,   // 131: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	22,  // 132: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	25,  // 133: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	26,  // 134: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	33,  // 135: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	34,  // 136: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	5,   // 137: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	35,  // 138: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	36,  // 139: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	36,  // 140: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	38,  // 141: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 142: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	14,  // 143: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	15,  // 144: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	18,  // 145: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	21,  // 146: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	40,  // 147: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	37,  // 148: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	5,   // 149: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	87,  // 150: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	90,  // 151: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	43,  // 152: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	5,   // 153: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	52,  // 154: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	54,  // 155: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	5,   // 156: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	57,  // 157: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	58,  // 158: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	60,  // 159: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	5,   // 160: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	40,  // 161: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	41,  // 162: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	61,  // 163: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	16,  // 164: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	62,  // 165: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	38,  // 166: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 167: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	51,  // 168: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	44,  // 169: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	45,  // 170: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	46,  // 171: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	101, // 172: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	153, // 173: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	5,   // 174: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	93,  // 175: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	99,  // 176: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	100, // 177: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	95,  // 178: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	97,  // 179: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	97,  // 180: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	98,  // 181: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	63,  // 182: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	5,   // 183: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	66,  // 184: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	68,  // 185: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	69,  // 186: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	64,  // 187: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	65,  // 188: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	40,  // 189: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	5,   // 190: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	70,  // 191: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	72,  // 192: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	5,   // 193: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	77,  // 194: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	79,  // 195: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	5,   // 196: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	73,  // 197: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	5,   // 198: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	74,  // 199: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	76,  // 200: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	5,   // 201: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	80,  // 202: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	154, // 203: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	80,  // 204: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	5,   // 205: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	82,  // 206: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	5,   // 207: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	84,  // 208: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	119, // 209: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	119, // 210: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	8,   // 211: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	119, // 212: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	4,   // 213: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	119, // 214: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	119, // 215: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	119, // 216: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	119, // 217: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	32,  // 218: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	32,  // 219: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	126, // 220: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	126, // 221: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	23,  // 222: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	126, // 223: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	27,  // 224: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	4,   // 225: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	126, // 226: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	126, // 227: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	126, // 228: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	126, // 229: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	126, // 230: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	126, // 231: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	126, // 232: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	126, // 233: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	17,  // 234: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	19,  // 235: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	126, // 236: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	126, // 237: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	126, // 238: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	42,  // 239: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	88,  // 240: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	91,  // 241: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	128, // 242: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	128, // 243: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	53,  // 244: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	55,  // 245: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	56,  // 246: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	137, // 247: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	59,  // 248: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	128, // 249: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	128, // 250: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	128, // 251: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	128, // 252: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	4,   // 253: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	17,  // 254: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	128, // 255: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	128, // 256: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	128, // 257: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	128, // 258: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	128, // 259: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	128, // 260: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	47,  // 261: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	102, // 262: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	155, // 263: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	42,  // 264: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	94,  // 265: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	156, // 266: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	149, // 267: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	96,  // 268: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	128, // 269: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	126, // 270: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	150, // 271: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	138, // 272: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	138, // 273: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	67,  // 274: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	138, // 275: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	4,   // 276: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	138, // 277: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	138, // 278: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	138, // 279: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	140, // 280: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	71,  // 281: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	127, // 282: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	127, // 283: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	78,  // 284: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	127, // 285: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	4,   // 286: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	143, // 287: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	143, // 288: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	75,  // 289: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	143, // 290: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	4,   // 291: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	81,  // 292: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	81,  // 293: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	4,   // 294: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	144, // 295: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	83,  // 296: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	4,   // 297: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	85,  // 298: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	209, // [209:299] is the sub-list for method output_type
-	119, // [119:209] is the sub-list for method input_type
-	119, // [119:119] is the sub-list for extension type_name
-	119, // [119:119] is the sub-list for extension extendee
-	0,   // [0:119] is the sub-list for field type_name
+	121, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	115, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	121, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	50,  // 55: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	49,  // 56: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
+	121, // 57: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
+	135, // 58: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	3,   // 59: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	121, // 60: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 61: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	132, // 62: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	130, // 63: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	129, // 64: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	136, // 65: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	124, // 66: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	129, // 67: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	137, // 68: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	136, // 69: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 70: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 71: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 72: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	116, // 73: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	121, // 74: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	117, // 75: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 76: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	130, // 77: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	139, // 78: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	140, // 79: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 80: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	141, // 81: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	142, // 82: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	118, // 83: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	143, // 84: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	143, // 85: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 86: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	144, // 87: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	143, // 88: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 89: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	128, // 90: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	142, // 91: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	140, // 92: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	119, // 93: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 94: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	145, // 95: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	124, // 96: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	87,  // 97: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	121, // 98: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	127, // 99: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	129, // 100: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	139, // 101: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	145, // 102: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	146, // 103: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	124, // 104: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	90,  // 105: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	124, // 106: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	132, // 107: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	147, // 108: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	121, // 109: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	124, // 110: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	148, // 111: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	93,  // 112: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	149, // 113: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 114: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	150, // 115: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 116: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	151, // 117: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	124, // 118: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	152, // 119: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	153, // 120: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	6,   // 121: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	5,   // 122: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	7,   // 123: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	9,   // 124: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	5,   // 125: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	10,  // 126: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	11,  // 127: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	12,  // 128: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	12,  // 129: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	31,  // 130: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	31,  // 131: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	13,  // 132: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	5,   // 133: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	22,  // 134: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	25,  // 135: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	26,  // 136: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	33,  // 137: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	34,  // 138: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	5,   // 139: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	35,  // 140: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	36,  // 141: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	36,  // 142: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 143: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 144: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	14,  // 145: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	15,  // 146: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	18,  // 147: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	21,  // 148: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	40,  // 149: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	37,  // 150: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	5,   // 151: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	88,  // 152: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	91,  // 153: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	43,  // 154: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	5,   // 155: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	53,  // 156: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	55,  // 157: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	5,   // 158: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	58,  // 159: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	59,  // 160: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	61,  // 161: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	5,   // 162: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	40,  // 163: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	41,  // 164: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	62,  // 165: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	16,  // 166: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	63,  // 167: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	38,  // 168: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	39,  // 169: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	52,  // 170: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	44,  // 171: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	45,  // 172: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	46,  // 173: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	102, // 174: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	154, // 175: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	5,   // 176: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	94,  // 177: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	100, // 178: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	101, // 179: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	96,  // 180: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	98,  // 181: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	98,  // 182: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	99,  // 183: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	64,  // 184: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	5,   // 185: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	67,  // 186: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	69,  // 187: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	70,  // 188: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	65,  // 189: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	66,  // 190: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	40,  // 191: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	5,   // 192: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	71,  // 193: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	73,  // 194: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	5,   // 195: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	78,  // 196: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	80,  // 197: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	5,   // 198: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	74,  // 199: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	5,   // 200: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	75,  // 201: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	77,  // 202: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	5,   // 203: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	81,  // 204: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	155, // 205: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	81,  // 206: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	5,   // 207: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	83,  // 208: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	5,   // 209: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	85,  // 210: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	120, // 211: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	120, // 212: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	8,   // 213: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	120, // 214: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	4,   // 215: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	120, // 216: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	120, // 217: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	120, // 218: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	120, // 219: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	32,  // 220: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	32,  // 221: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	127, // 222: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	127, // 223: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	23,  // 224: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	127, // 225: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	27,  // 226: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	4,   // 227: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	127, // 228: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	127, // 229: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	127, // 230: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	127, // 231: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	127, // 232: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	127, // 233: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	127, // 234: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	127, // 235: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	17,  // 236: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	19,  // 237: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	127, // 238: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	127, // 239: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	127, // 240: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	42,  // 241: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	89,  // 242: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	92,  // 243: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	129, // 244: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	129, // 245: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	54,  // 246: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	56,  // 247: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	57,  // 248: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	138, // 249: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	60,  // 250: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	129, // 251: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	129, // 252: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	129, // 253: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	129, // 254: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	4,   // 255: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	17,  // 256: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	129, // 257: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	129, // 258: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	129, // 259: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	129, // 260: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	129, // 261: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	129, // 262: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	47,  // 263: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	103, // 264: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	156, // 265: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	42,  // 266: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	95,  // 267: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	157, // 268: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	150, // 269: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	97,  // 270: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	129, // 271: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	127, // 272: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	151, // 273: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	139, // 274: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	139, // 275: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	68,  // 276: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	139, // 277: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	4,   // 278: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	139, // 279: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	139, // 280: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	139, // 281: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	141, // 282: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	72,  // 283: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	128, // 284: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	128, // 285: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	79,  // 286: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	128, // 287: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	4,   // 288: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	144, // 289: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	144, // 290: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	76,  // 291: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	144, // 292: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	4,   // 293: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	82,  // 294: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	82,  // 295: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	4,   // 296: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	145, // 297: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	84,  // 298: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	4,   // 299: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	86,  // 300: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	211, // [211:301] is the sub-list for method output_type
+	121, // [121:211] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -9080,23 +9178,23 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[21].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[64].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[72].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[82].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[65].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[73].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[83].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[83].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[84].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   115,
+			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

@@ -5772,8 +5772,10 @@ type ReplicaError struct {
 	Retrying bool `protobuf:"varint,4,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	// The dataset under the replica's name is a copy of it that zfs send has made with its properties.
 	ReceivedMarks bool `protobuf:"varint,360,opt,name=received_marks,json=receivedMarks,proto3" json:"received_marks,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The copy refuses every increment, as when only it has had blocks above 128 KiB. MendReplica replaces it.
+	NeedsFullStream bool `protobuf:"varint,540,opt,name=needs_full_stream,json=needsFullStream,proto3" json:"needs_full_stream,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReplicaError) Reset() {
@@ -5837,6 +5839,13 @@ func (x *ReplicaError) GetRetrying() bool {
 func (x *ReplicaError) GetReceivedMarks() bool {
 	if x != nil {
 		return x.ReceivedMarks
+	}
+	return false
+}
+
+func (x *ReplicaError) GetNeedsFullStream() bool {
+	if x != nil {
+		return x.NeedsFullStream
 	}
 	return false
 }
@@ -12494,13 +12503,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x03eta\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03eta\x123\n" +
 	"\aelapsed\x18\b \x01(\v2\x19.google.protobuf.DurationR\aelapsed\x12\x1e\n" +
 	"\n" +
-	"rate_limit\x18\xcc\x03 \x01(\x03R\trateLimit\"\xcd\x01\n" +
+	"rate_limit\x18\xcc\x03 \x01(\x03R\trateLimit\"\xfa\x01\n" +
 	"\fReplicaError\x12-\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x19.tarn.v1.ReplicaErrorCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
 	"\bretrying\x18\x04 \x01(\bR\bretrying\x12&\n" +
-	"\x0ereceived_marks\x18\xe8\x02 \x01(\bR\rreceivedMarks\"\xb6\x01\n" +
+	"\x0ereceived_marks\x18\xe8\x02 \x01(\bR\rreceivedMarks\x12+\n" +
+	"\x11needs_full_stream\x18\x9c\x04 \x01(\bR\x0fneedsFullStream\"\xb6\x01\n" +
 	"\n" +
 	"KeepPolicy\x12'\n" +
 	"\x05rules\x18\x01 \x03(\v2\x11.tarn.v1.KeepRuleR\x05rules\x12\x16\n" +
