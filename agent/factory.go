@@ -38,7 +38,7 @@ type workerFactory struct {
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
 func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters, order: exportOrder{workers: l.workers}}
-	f.turns.Dir, f.turns.Size = cfg.PaceDir(), l.workers.groupSize
+	f.turns.Dir, f.turns.Size, f.turns.Assigned = cfg.PaceDir(), l.workers.groupSize, l.workers.assignments
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Sender: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,

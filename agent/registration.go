@@ -109,7 +109,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
 		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
-		arrivalFeature: true, proofFeature: true, targetFeature: true, pledgeFeature: true,
+		arrivalFeature: true, proofFeature: true, targetFeature: true, pledgeFeature: true, extraspec.OneInstantKey: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}

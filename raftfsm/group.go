@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tarn/internal/cause"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -88,6 +89,8 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 		return nil
 	case !KeepsInPlace(h):
 		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot keep a tree yet; upgrade it", h.GetName())
+	case extraspec.OneInstant(s.GetExtraSpecs()) && !KeepsInstants(h):
+		return refuseInstant("host_id", h)
 	case Cloned(s) && h.GetCapabilities()[PastCapability] != "true":
 		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot clone a tree yet; upgrade it", h.GetName())
 	case s.GetInPlace() == s.GetTree().GetContainer() || root != asked.GetPool() && !isBelow(root, asked.GetPool()):

@@ -178,7 +178,11 @@ func (tx *txn) activate(c *raftv1.Activate) (*tarnv1.Share, *Error) {
 	if _, ok := tx.s.Replica(s.GetFencing().GetTargetReplicaId()); !ok {
 		return nil, missing("target_replica_id", "replica", s.GetFencing().GetTargetReplicaId())
 	}
-	return tx.transferOwnership(s, c.GetHeadGuid(), c.GetNotice()), nil
+	next := tx.transferOwnership(s, c.GetHeadGuid(), c.GetNotice())
+	if f := s.GetFencing(); f.GetSealedAhead() {
+		next = tx.beginRevert(next, c.GetHeadGuid(), f.GetLoss().GetKeptCreatedAt())
+	}
+	return next, nil
 }
 
 // activatedBy reports whether the same Activate command has already been applied.

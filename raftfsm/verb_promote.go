@@ -81,6 +81,7 @@ func (tx *txn) stopOwner(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteRe
 // clearProgress resets the fields of f that belong to a single promotion.
 func clearProgress(f *tarnv1.Fencing) {
 	f.FinalGuid, f.Consent, f.Sealed, f.SealedGuid, f.Attestation, f.Second, f.QuiesceUntil = 0, nil, false, 0, "", nil, nil
+	f.SealedAhead = false
 }
 
 func (tx *txn) setStatus(r *tarnv1.Replica, st tarnv1.Status) *tarnv1.Replica {
@@ -356,7 +357,7 @@ func (tx *txn) commitSeal(c *raftv1.CommitSeal) (*tarnv1.Share, *Error) {
 		return nil, refuseFor(cause.Conflict, "head_guid", "the target is sealed with another snapshot")
 	}
 	next := changeShare(s)
-	next.Fencing.Sealed, next.Fencing.SealedGuid = true, c.GetHeadGuid()
+	next.Fencing.Sealed, next.Fencing.SealedGuid, next.Fencing.SealedAhead = true, c.GetHeadGuid(), c.GetAhead()
 	if target, ok := tx.s.Replica(f.GetTargetReplicaId()); ok {
 		head := proto.CloneOf(target)
 		head.HeadGuid, head.HeadCreatedAt = c.GetHeadGuid(), c.GetHeadCreatedAt()

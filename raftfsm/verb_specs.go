@@ -79,6 +79,9 @@ func (tx *txn) planSpecs(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err 
 	if err := tx.checkReplicationChange(old, next); err != nil {
 		return nil, nil, err
 	}
+	if err := tx.checkInstantChange(old, next); err != nil {
+		return nil, nil, err
+	}
 	if err := tx.readdress(old, next); err != nil {
 		return nil, nil, err
 	}

@@ -52,10 +52,11 @@ func formerHeads(batch []pending) (names []string) {
 
 // recheckCursors follows a batch just before which another tool has destroyed a head.
 func (c *Cadence) recheckCursors(ctx context.Context, batch []pending, entries []*entry) error {
-	err := c.list(ctx, entries)
+	var err error
 	for _, p := range batch {
-		before := slices.DeleteFunc(slices.Clone(p.e.Catalog.Versions()), func(v zfs.Version) bool { return v.Name == p.name })
-		err = errors.Join(err, c.dropDoubtfulCursors(ctx, p.e, before))
+		versions, unlisted := c.cfg.Engine.Versions(ctx, p.e.Dataset)
+		before := slices.DeleteFunc(versions, func(v zfs.Version) bool { return v.Name == p.name })
+		err = errors.Join(err, zfs.Ignore(unlisted, zfs.ErrNotExist), c.dropDoubtfulCursors(ctx, p.e, before))
 	}
-	return err
+	return errors.Join(err, c.list(ctx, entries))
 }

@@ -51,8 +51,9 @@ func (c *Cadence) round(ctx context.Context) error {
 	}
 	c.recordChangeTimes(unsure, there, begun)
 	batch := wholeSet(c.withSoundCursors(ctx, c.selectSnapshots(due, there, begun, exact, flushed)), due)
+	batch, err = c.takeInstants(ctx, batch)
 	if len(batch) > 0 {
-		err = c.take(ctx, batch)
+		err = errors.Join(err, c.take(ctx, batch))
 	}
 	c.publish(due)
 	return err
@@ -211,7 +212,7 @@ func (c *Cadence) recordVersions(e *entry, asked catalog.Moment, versions zfs.Hi
 	}
 	e.listedAt = time.Now()
 	for _, v := range versions {
-		if epoch, seq := naming.Position(v.Name, e.Share); epoch == e.Epoch {
+		if epoch, seq := naming.Position(v.Name, e.Share); epoch == e.Epoch && naming.Round(v.Name, e.Share) == 0 {
 			e.seq = max(e.seq, seq)
 		}
 	}
@@ -227,6 +228,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var batch []pending
+	changed := changedInstants(due, there)
 	c.quiet = false
 	for _, e := range due {
 		d := there.Replica(e.Replica, e.Dataset)
@@ -253,8 +255,8 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 		if clean && exact {
 			e.seen.AsOf, e.seen.Resynced = begun, e.serving
 		}
-		if name, ok := e.nextSnapshot(clean); ok {
-			batch, e.renewing = append(batch, pending{e: e, name: name, failing: e.seen.Err != nil}), e.Renewals
+		if name, ok := e.nextSnapshot(clean && !changed[e.Group]); ok {
+			batch, e.renewing = append(batch, e.pending(name)), e.Renewals
 		} else if e.seen.Err != nil {
 			e.recordResult(nil, begun) // the snapshot that failed is no longer needed
 			defer e.Notify()
@@ -284,7 +286,7 @@ func (e *entry) snapshotted() bool { return len(e.Peers) > 0 || e.History }
 // may be deleted while the history needs that state. The snapshot left by an abandoned revert does not
 // qualify either: while it is the head, no secondary counts as ready.
 func (e *entry) canBeHead(name string) bool {
-	return naming.IsReplication(name) || strings.HasPrefix(name, naming.UserPrefix) && !e.History
+	return naming.IsReplication(name) || strings.HasPrefix(name, naming.UserPrefix) && !e.History && !e.OneInstant
 }
 
 // missing returns the name of a wanted user's snapshot that does not exist yet, and can be taken now.

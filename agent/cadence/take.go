@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tarn/agent/catalog"
+	"tarn/agent/naming"
 	"tarn/agent/stream"
 	"tarn/zfs"
 )
@@ -21,6 +22,17 @@ type pending struct {
 	name string
 	// failing means that the last snapshot of its dataset has failed.
 	failing bool
+	// instant is the group with whose other members it is taken as one round, or "".
+	instant string
+}
+
+// pending returns a snapshot of the entry. The caller holds Cadence.mu.
+func (e *entry) pending(name string) pending {
+	p := pending{e: e, name: name, failing: e.seen.Err != nil}
+	if e.OneInstant && naming.IsReplication(name) {
+		p.instant = e.Group
+	}
+	return p
 }
 
 func (p pending) fullName() string { return p.e.Dataset + "@" + p.name }

@@ -6,6 +6,7 @@ package naming
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +47,21 @@ const stampLayout = "2006-01-02_15-04-05Z"
 // builds lack the time.
 func Replication(share string, epoch, seq uint64, at time.Time) string {
 	return fmt.Sprintf("%s%s.%s.%d.%d", replicationPrefix, at.UTC().Format(stampLayout), share8(share), epoch, seq)
+}
+
+// firstRound is the lowest sequence number that is the id of a round, and no count.
+const firstRound = 1e12
+
+// NewRound returns a sequence number for the snapshots that one call takes of all members of a group. It travels with
+// each of them, so a copy knows which ones belong together without a record of its own.
+func NewRound() uint64 { return firstRound + rand.Uint64N(9*firstRound) }
+
+// Round returns the round of one of the share's snapshots, or 0 if it was taken alone.
+func Round(name, share string) uint64 {
+	if _, seq := Position(name, share); seq >= firstRound {
+		return seq
+	}
+	return 0
 }
 
 // Final returns the name of the last snapshot of an epoch's owner.

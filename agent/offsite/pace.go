@@ -38,6 +38,9 @@ type Pace struct {
 	goal zfs.GUID
 	// due means that it has yet to finish the turn, and busy that it is working on that.
 	due, busy bool
+	// passed means that it cannot work on the turn now, as after a failure. seenTurn is the last turn that it was free to take.
+	passed   bool
+	seenTurn int
 }
 
 func hoursOf(a *tarnv1.Assignment) extraspec.Hours {
@@ -47,6 +50,9 @@ func hoursOf(a *tarnv1.Assignment) extraspec.Hours {
 
 // pauseOf returns how long a replica rests after it has caught up.
 func pauseOf(a *tarnv1.Assignment) time.Duration {
+	if a.GetOffsite() == nil {
+		return 0
+	}
 	pause := min((cmp.Or(a.GetOffsite().GetRpo().AsDuration(), extraspec.OffsiteRPO)-hoursOf(a).Gap())/pullsPerRPO, longestPause)
 	if a.GetOffsite().GetLocal() {
 		return min(pause, localPause)
@@ -62,8 +68,12 @@ func (p *Pace) Stand(now replicate.Standing) time.Time {
 	p.turns.mu.Lock()
 	defer p.turns.mu.Unlock()
 	moved := p.Head != now.Head
+	news := p.group == nil || moved || p.Sealed != now.Sealed || len(p.Rounds) != len(now.Rounds) || p.Assignment.GetOpId() != now.Assignment.GetOpId()
 	if p.Standing = now; p.group == nil {
 		p.turns.join(p)
+	}
+	if p.seenTurn = p.group.turn; news {
+		p.group.tellFellows(p)
 	}
 	p.group.moved = p.group.moved || moved
 	return p.group.completed()
@@ -80,7 +90,10 @@ func (p *Pace) Take(a *tarnv1.Assignment, urgent bool) (time.Duration, zfs.GUID)
 	if !p.due && left > 0 && !urgent && !p.group.mayRepeat() {
 		return left, 0
 	}
-	if p.lock == nil {
+	if !p.due && p.waitsForFellows() {
+		return time.Minute, 0
+	}
+	if p.lock == nil && a.GetOffsite() != nil {
 		var err error
 		if p.lock, err = lockFile(p.turns.Dir, p.pool, syscall.LOCK_SH); errors.Is(err, syscall.EWOULDBLOCK) {
 			return lockedPause, 0 // a lock that cannot be made is no reason to fall behind
@@ -89,7 +102,11 @@ func (p *Pace) Take(a *tarnv1.Assignment, urgent bool) (time.Duration, zfs.GUID)
 	if !p.due {
 		p.group.begin(left > 0 && !urgent)
 	}
-	p.due, p.busy = true, true
+	if p.due, p.passed = true, false; p.waitsForFellows() {
+		p.seenTurn = 0
+		return time.Minute, 0
+	}
+	p.busy = true
 	return 0, p.goal
 }
 
@@ -99,6 +116,9 @@ func (p *Pace) Finish(arrived bool) {
 	defer p.turns.mu.Unlock()
 	if p.due = false; arrived && p.group != nil {
 		p.group.caughtUp = time.Now()
+	}
+	if p.group != nil {
+		p.group.tellFellows(p)
 	}
 }
 
@@ -110,6 +130,10 @@ func (p *Pace) Rest() {
 	}
 	p.turns.mu.Lock()
 	defer p.turns.mu.Unlock()
+	if p.due && !p.passed && p.seenTurn == p.group.turn {
+		p.passed = true
+		p.group.tellFellows(p)
+	}
 	if p.busy {
 		if p.busy = false; p.group.mayRepeat() {
 			p.group.wake(func(*Pace) bool { return true })

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tarn/agent/stream"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // The copies of a group rest and wake as one. A turn begins with the heads that the source has at that time, which are
@@ -16,12 +17,14 @@ import (
 // maxRepeats limits the turns that follow at once on one that has completed no moment.
 const maxRepeats = 3
 
-// Turns has the groups of a host's replicas that may be away. Safe for concurrent use.
+// Turns has the groups of a host's replicas that may be away, or that have tarn:one_instant. Safe for concurrent use.
 type Turns struct {
 	// Dir is the directory of the pools' locks.
 	Dir string
 	// Size returns the number of a group's shares that are assigned to a pool.
 	Size func(pool, groupID string) int
+	// Assigned returns the host's assignments. Only groups with tarn:one_instant need it.
+	Assigned func() []*tarnv1.Assignment
 
 	mu     sync.Mutex
 	groups map[groupKey]*group
@@ -41,6 +44,8 @@ type group struct {
 	// moved means that a member has received something since the last moment.
 	moved   bool
 	repeats int
+	// turn counts the turns.
+	turn int
 }
 
 // Pace returns the pace for a new worker on a pool.
@@ -81,6 +86,7 @@ func (t *Turns) leave(p *Pace) {
 		delete(t.groups, g.groupKey)
 	}
 	p.group, p.goal, p.due = nil, 0, false
+	g.tellFellows(p)
 	g.endRest()
 }
 
@@ -108,10 +114,12 @@ func (g *group) begin(repeated bool) {
 		return
 	}
 	heads := g.sourceHeads()
+	g.turn++
 	g.at = g.timeOf(heads)
 	for p := range g.members {
 		p.goal = heads[p].GUID
 		p.due = p.goal != p.Head || p.goal == 0
+		p.passed = false
 	}
 	g.wake(func(p *Pace) bool { return p.due })
 }

@@ -77,7 +77,7 @@ func (w *Worker) maintainPause() time.Duration { return time.Duration(w.leisure(
 // retains reports whether the replica is in a state in which snapshots may be removed.
 func (w *Worker) retains() bool {
 	f, role := &w.s.f, w.s.a.GetRole()
-	return f.ds != nil && !w.s.gone && f.moved == nil && w.refusal == nil && w.s.conforms() &&
+	return f.ds != nil && !w.s.gone && f.moved == nil && w.refusal == nil && w.s.conforms() && w.s.instant != (instant{unknown: true}) &&
 		(role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY)
 }
 

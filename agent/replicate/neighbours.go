@@ -35,9 +35,9 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
 		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.key.renewals, InPlace: w.s.inPlace(),
-		Volume: f.ds.Volume,
+		Volume: f.ds.Volume, OneInstant: a.GetOneInstant(),
 	}
-	if slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
+	if t.OneInstant || slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
 		t.Group = a.GetGroupId()
 	}
 	if a.GetMirror() != nil {
@@ -179,13 +179,13 @@ func (w *Worker) finishResync() {
 // is also enough that the head equaled the live data at some time after the request.
 func (w *Worker) holdsEnough() bool {
 	for _, guid := range w.resync.enough {
-		if _, here := w.s.f.versions.Find(guid); here {
+		if v, here := w.s.f.versions.Find(guid); here && w.s.survivesFailover(v) {
 			return true
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.view.measure()
-	w.view.clock.holds(w.s.head().GUID)
+	w.view.clock.holds(w.s.lagHead().GUID)
 	return w.view.clock.asOf.After(w.resync.asked)
 }

@@ -25,6 +25,7 @@ func (w *Worker) report() {
 	w.mu.Lock()
 	w.view.listable, w.view.head, w.view.flags = w.listable(), zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
 	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
+	w.noteLagHead()
 	w.view.mayLeaveSite = w.s.source.mayLeaveSite
 	w.view.earlier, w.view.quota = w.s.f.earlier, w.s.f.ds != nil && w.s.f.ds.Quota > 0
 	if w.s.a.GetListStates() {
@@ -58,7 +59,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 	if w.s.revertErr != nil {
 		r.RefusedRevertEpoch = a.GetEpoch()
 	}
-	if w.s.acked() {
+	if w.s.acked() && !w.s.instant.unknown {
 		w.acknowledge(r)
 	}
 	return r
@@ -66,7 +67,8 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 
 // describe adds the fields that require an existing dataset to the report.
 func (w *Worker) describe(r *tarnv1.ReplicaReport) {
-	f, n := &w.s.f, w.s.head()
+	f, n := &w.s.f, w.s.reportedHead()
+	r.AtInstant = w.s.instant.snapshot.GUID != 0
 	served := w.s.lease && f.ds.Mounted && !f.ds.ReadOnly && w.s.exported(false)
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && (served || w.s.isSource() && !w.s.unclaimed())
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
@@ -125,13 +127,13 @@ func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
 }
 
 func (w *Worker) acknowledge(r *tarnv1.ReplicaReport) {
-	n := w.s.head()
+	n := w.s.reportedHead()
 	ack := &tarnv1.DemoteAck{OpId: w.s.a.GetOpId(), Epoch: w.s.a.GetEpoch(), HeadGuid: uint64(n.GUID)}
 	if !n.Creation.IsZero() {
 		ack.HeadCreatedAt = timestamppb.New(w.s.completeUntil(n))
 	}
 	if w.s.a.GetSeal() {
-		r.SealAck = ack
+		r.SealAck, ack.Ahead = ack, w.s.isAhead()
 	} else {
 		r.DemoteAck = ack
 	}
@@ -205,6 +207,7 @@ func (w *Worker) snapshots() []*tarnv1.SnapshotReport {
 		if s.GetGuid() == 0 && w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 			v, ok = w.s.f.versions.Named(naming.UserPrefix + s.GetSnapshotId())
 		}
+		ok = ok && w.s.survivesFailover(v)
 		r := &tarnv1.SnapshotReport{SnapshotId: s.GetSnapshotId(), Guid: s.GetGuid(), Present: ok}
 		if ok {
 			r.Guid, r.TakenAt, r.ProviderLocation = uint64(v.GUID), timestamppb.New(v.Creation), v.FullName()

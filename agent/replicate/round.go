@@ -65,6 +65,7 @@ func (w *Worker) round(ctx context.Context) {
 		if err := w.refresh(ctx); err != nil {
 			w.failed(doIdle, err)
 			w.leaveTurns()
+			w.s.doubtInstant()
 			w.tellTeam()
 			w.report()
 			return

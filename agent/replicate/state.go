@@ -13,6 +13,8 @@ import (
 
 // state is the complete input of step: the assignment, the facts, and the worker's memory.
 type state struct {
+	instant instant
+
 	// rest is how long the next pull has to wait for its turn.
 	rest time.Duration
 	// until is the snapshot at which that pull stops, or 0.

@@ -18,6 +18,7 @@ const knownHeads = 128
 type view struct {
 	report       *tarnv1.ReplicaReport // everything but lag and progress
 	head         zfs.GUID
+	instant      zfs.GUID // the last known one
 	clock        lagClock
 	behind       int
 	follow       *stream.Following

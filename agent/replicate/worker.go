@@ -274,7 +274,7 @@ func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Inventory: w.cfg.Inventory,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
-		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Lent: w.cfg.Lent, Clocks: w.cfg.Clocks, Earlier: w.earlier,
+		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Lent: w.indispensable, Clocks: w.cfg.Clocks, Earlier: w.earlier,
 	})
 }
 

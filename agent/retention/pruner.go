@@ -83,7 +83,8 @@ type Config struct {
 	// NoHolds means that bookmarks stand in for the holds of peers, and that an active replica is to have
 	// no hold of its own.
 	NoHolds bool
-	// Lent returns the snapshots that recoveries are fetching from this host. It is called from any goroutine. Optional.
+	// Lent returns the snapshots that recoveries are fetching from this host, and the instant of a group.
+	// It is called from any goroutine. Optional.
 	Lent func() []zfs.GUID
 	// Hold returns the limits on an off-site host, and is nil on others. It is called from any goroutine.
 	Hold   func() Hold

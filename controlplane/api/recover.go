@@ -205,6 +205,9 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 	maps.DeleteFunc(own, func(key, value string) bool {
 		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable" || item.IsBackup()
 	})
+	if label.GetTree() == nil || r.v.CommandVersion() < raftfsm.Version13 || !raftfsm.KeepsInstants(r.to) {
+		delete(own, extraspec.OneInstantKey)
+	}
 	made, _, err := newShare(gate.From(ctx), &tarnv1.CreateShareRequest{Id: s.GetId(), Name: item.GetName(), Description: item.Origin(), SizeGib: s.GetSizeGib(), ShareProto: "NFS", ExtraSpecs: own}, kind)
 	if err != nil {
 		return err

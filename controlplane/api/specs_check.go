@@ -5,6 +5,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/controlplane/workflow"
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -76,6 +77,10 @@ func unmetPromises(v *raftfsm.View, s *tarnv1.Share) (out []*tarnv1.UnmetPromise
 		out = append(out, &tarnv1.UnmetPromise{Reason: fmt.Sprintf("it has %d GiB, more than the largest size of %d GiB: it stays, and cannot be extended", size, specs.MaxShareSizeGiB)})
 	}
 	for _, r := range v.ReplicasOfShare(s.GetId()) {
+		if h, _ := v.Host(r.GetHostId()); specs.OneInstant && !h.GetOffsite() && workflow.SnapshotsOneByOne(h) {
+			reason := "its ZFS snapshots the members one by one, so they are only nearly of one instant"
+			out = append(out, &tarnv1.UnmetPromise{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Reason: reason})
+		}
 		wanted := &schedule.Request{ShareProto: s.GetShareProto(), ExtraSpecs: s.GetExtraSpecs(), ReplicationType: s.GetReplicationType()}
 		if reason := unmetBy(v, s, r, wanted); reason != "" {
 			out = append(out, &tarnv1.UnmetPromise{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Reason: reason})

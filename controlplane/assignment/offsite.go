@@ -65,7 +65,9 @@ func (f *facts) keep(r *tarnv1.Replica) *tarnv1.KeepPolicy {
 }
 
 // LabelledSpecs are the extra specs in a CopyLabel.
-var LabelledSpecs = []string{extraspec.ReplicationTypeKey, extraspec.KeepKey, extraspec.RPOKey, extraspec.QuotaKey, extraspec.RevertKey}
+var LabelledSpecs = []string{
+	extraspec.ReplicationTypeKey, extraspec.KeepKey, extraspec.RPOKey, extraspec.QuotaKey, extraspec.RevertKey, extraspec.OneInstantKey,
+}
 
 // Label describes a share to its off-site host.
 func Label(view *raftfsm.View, s *tarnv1.Share) *tarnv1.CopyLabel {

@@ -313,6 +313,9 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 		}
 	}
 	seen.addMark(old)
+	if old != nil && r.GetAtInstant() && r.GetHeadCreatedAt().AsTime().Before(old.Report.GetHeadCreatedAt().AsTime()) {
+		old = nil // the group's instant has gone back, so the last lag is too short
+	}
 	switch {
 	case r.GetLag() != nil || r.GetWritable():
 		seen.equalAt, seen.asOwner = now.Add(-r.GetLag().AsDuration()), r.GetLag() == nil

@@ -36,6 +36,7 @@ const (
 	flawUnreachable
 	flawLostZone
 	flawLacksMember
+	flawNoInstant
 	flawLacksReachableSnapshot
 	flawLacksSnapshot
 	flawNotReady
@@ -152,5 +153,6 @@ func (r *round) copyFlaws(s *shareFacts, rep *tarnv1.Replica) flaws {
 		}
 	}
 	return all | flawNoData.when(report.GetHeadGuid() == 0) |
+		flawNoInstant.when(raftfsm.OneInstant(s.Share) && !raftfsm.IsOffsite(rep) && !report.GetAtInstant()) |
 		flawNotReady.when(!report.GetReady() && !Damaged(report) || report.GetObservedEpoch() != s.fencing.GetEpoch())
 }

@@ -27,6 +27,7 @@ var flawTexts = map[flaws]flawText{
 		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
 	flawNoKey: {"the share is encrypted, and its key is not on the replica's host, or does not fit", "ask the operator to copy it there",
 		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
+	flawNoInstant:              {why: "its members have no round in common yet, which tarn:one_instant asks for"},
 	flawUnbound:                {why: "the host of the active replica has not confirmed that it would stop for this copy"},
 	flawLacksMember:            {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA},
 	flawLacksReachableSnapshot: {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING},

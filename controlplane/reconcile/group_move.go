@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -129,6 +131,18 @@ func (r *round) memberNeedsSeal(group *shareFacts) bool {
 	})
 }
 
+// fellowIsForced reports whether another share of a group with tarn:one_instant goes on without its final snapshot.
+// Then all do.
+func (r *round) fellowIsForced(s *shareFacts) bool {
+	if !raftfsm.OneInstant(s.Share) || s.fencing.GetConsent() == nil {
+		return false
+	}
+	group, _ := r.view.Share(s.GetGroupId())
+	return slices.ContainsFunc(append(r.view.MembersOf(group), group), func(m *tarnv1.Share) bool {
+		return m.GetFencing().GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED && m.GetFencing().GetOpId() == s.fencing.GetOpId()
+	})
+}
+
 // activateGroup returns the command that gives all members to the new owner. left names those that stay behind.
 func (r *round) activateGroup(group *tarnv1.Share, b *ballot, left []string) *raftv1.Command {
 	all := b.activations[group.GetId()]
@@ -227,6 +241,7 @@ func (r *round) uncopied(group *shareFacts, rep *tarnv1.Replica) *tarnv1.Share {
 // foreseeAll is foresee with the worst loss and the obstacles of a group's members.
 func (r *round) foreseeAll(s *shareFacts, target *tarnv1.Replica) Forecast {
 	out := r.foresee(s, target)
+	least := out.Loss.GetKeptAge().AsDuration()
 	for m, rep := range r.takers(s, target) {
 		own := r.foresee(m, rep)
 		if own.Obstacle != "" && out.Obstacle == "" {
@@ -237,6 +252,14 @@ func (r *round) foreseeAll(s *shareFacts, target *tarnv1.Replica) Forecast {
 		}
 		out.Loss.LostSnapshots = append(out.Loss.LostSnapshots, own.Loss.GetLostSnapshots()...)
 		out.Loss = raftfsm.WorseLoss(out.Loss, own.Loss, m.Share)
+		least = min(least, own.Loss.GetKeptAge().AsDuration())
+	}
+	switch {
+	case out.Loss == nil || s.GetTree() == nil:
+	case raftfsm.OneInstant(s.Share) && r.flawsOf(s, target)&flawNoInstant == 0:
+		out.Loss.OneInstant = true
+	default:
+		out.Loss.MembersApart = durationpb.New(out.Loss.GetKeptAge().AsDuration() - least)
 	}
 	return out
 }

@@ -40,11 +40,11 @@ var (
 	// forHostFailover is a person's failover of a host or a zone.
 	forHostFailover = purpose{
 		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot,
-		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnreachable | flawUnbound | maintenance,
+		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnreachable | flawNoInstant | flawUnbound | maintenance,
 	}
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
-			flawUnreachable | flawLacksSnapshot | flawUnbound,
+			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound,
 		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.

@@ -44,6 +44,8 @@ func (r *round) stepPlanned(s *shareFacts) {
 		r.cancelStopped(s, "its target's host is silent", adviceOnSilence)
 	case r.heldOpen(s) != "" && r.revocable(s):
 		r.cancelStopped(s, "the active replica could not stop, as files of the share are open on its host"+opened+r.heldOpen(s), adviceOnOpen)
+	case r.fellowIsForced(s):
+		r.proposeForce(f)
 	case !r.arrived(s) && r.forceInstead(s):
 	case stopped:
 		switch differing := s.report(f.GetTargetReplicaId()).GetDifferingProperties(); {
@@ -267,7 +269,7 @@ func (r *round) seal(s *shareFacts) {
 	}
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_CommitSeal{CommitSeal: &raftv1.CommitSeal{
 		ShareId: s.GetId(), OpId: f.GetOpId(), Epoch: f.GetEpoch(),
-		HeadGuid: ack.GetHeadGuid(), HeadCreatedAt: ack.GetHeadCreatedAt(),
+		HeadGuid: ack.GetHeadGuid(), HeadCreatedAt: ack.GetHeadCreatedAt(), Ahead: ack.GetAhead(),
 	}}})
 }
 

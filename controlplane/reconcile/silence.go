@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -34,7 +35,7 @@ func (f Forecast) Refusal(replicaID string, operator bool) string {
 	default:
 		then += "in at most " + roundUp(f.TakeoverIn, time.Second).String()
 	}
-	return silence + then + ", and loses " + f.describeLoss() + ": " + command
+	return silence + then + ", and loses " + f.describeLoss() + display.MembersApart(f.Loss) + ": " + command
 }
 
 // describeLoss returns, in words, the data that a forced promotion would lose.

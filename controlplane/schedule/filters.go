@@ -54,8 +54,10 @@ func (inv *Inventory) newSearch(r *Request) *search {
 
 func (r *Request) matchedSpecs() []spec {
 	specs := make([]spec, 0, len(r.ExtraSpecs)+1)
-	if extraspec.Encrypted(r.ExtraSpecs) {
-		specs = append(specs, spec{key: extraspec.EncryptionKey, capability: extraspec.EncryptionKey, want: "<is> true"})
+	for _, key := range []string{extraspec.EncryptionKey, extraspec.OneInstantKey} {
+		if extraspec.Truth(r.ExtraSpecs[key]) {
+			specs = append(specs, spec{key: key, capability: key, want: "<is> true"})
+		}
 	}
 	protocol := false
 	for key, want := range r.ExtraSpecs {

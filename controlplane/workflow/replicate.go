@@ -91,6 +91,9 @@ func (r *replication) freeName(ctx context.Context) string {
 
 // chooseTree sets r.tree for a recursive request. Its patterns are relative to the root.
 func (r *replication) chooseTree() error {
+	if r.req.GetOneInstant() && (!r.req.GetRecursive() || r.req.GetBackup()) {
+		return refuse(connect.CodeInvalidArgument, "--one-instant is for a tree that can fail over").next("use it with -r, and without --backup")
+	}
 	if !r.req.GetRecursive() {
 		return nil
 	}
@@ -232,6 +235,12 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 	if err := r.keepHistory(ctx, out.GetShare()); err != nil {
 		return after("the dataset is a share, and keeps no history yet", err)
 	}
+	if r.req.GetOneInstant() && !extraspec.OneInstant(out.GetShare().GetExtraSpecs()) {
+		change := &tarnv1.SetShareSpecsRequest{Id: id, ExtraSpecs: map[string]string{extraspec.OneInstantKey: "true"}}
+		if _, err := r.api.Shares.SetShareSpecs(ctx, change); err != nil {
+			return err
+		}
+	}
 	for _, to := range r.req.GetAllow() {
 		rule, err := r.api.AccessRules.AllowAccess(ctx, &tarnv1.AllowAccessRequest{ShareId: id, AccessType: "ip", AccessTo: to, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW})
 		if err == nil {
@@ -256,6 +265,9 @@ func (r *replication) policy(specs map[string]string) string {
 // historySpecs returns the extra specs with which a new share of such a type keeps its history from the start.
 func (r *replication) historySpecs(ofType map[string]string) map[string]string {
 	specs := r.revertSpecs()
+	if r.req.GetOneInstant() {
+		specs[extraspec.OneInstantKey] = "true"
+	}
 	if policy := r.policy(ofType); policy != cmp.Or(ofType[extraspec.KeepKey], extraspec.KeepNone) {
 		specs[extraspec.KeepKey] = policy
 	}

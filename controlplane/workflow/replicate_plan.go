@@ -25,6 +25,9 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 		if r.req.GetBackup() && h.GetCapabilities()[extraspec.BackupKey] != "true" {
 			return nil, refused(cause.NeedsUpgrade, "the agent of %s cannot keep a backup yet", h.GetName()).next("upgrade tarn there")
 		}
+		if r.req.GetOneInstant() && !h.GetOffsite() && h.GetCapabilities()[extraspec.OneInstantKey] != "true" {
+			return nil, refused(cause.NeedsUpgrade, "the agent of %s cannot keep a tree at one instant yet", h.GetName()).next("upgrade tarn there")
+		}
 	}
 	plan, err := r.planWith(ctx, "")
 	if errors.Is(err, errOwnKey) {
@@ -89,6 +92,8 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	}
 	plan.NoQuota = strings.EqualFold(t.GetExtraSpecs()[extraspec.QuotaKey], "none")
 	plan.Keep, r.specs = r.policy(t.GetExtraSpecs()), r.historySpecs(t.GetExtraSpecs())
+	plan.OneInstant = r.req.GetOneInstant() || extraspec.OneInstant(t.GetExtraSpecs())
+	plan.SnapshotsOneByOne = plan.GetOneInstant() && SnapshotsOneByOne(r.from)
 	if plan.GetKeep() != counted { // the other type has another policy
 		ask.Share.ExtraSpecs[extraspec.KeepKey] = plan.GetKeep()
 		if plan.Preview, err = r.preview(ctx, ask); err != nil {
@@ -123,6 +128,11 @@ func (r *replication) otherPlace() string {
 		return "--into DATASET names a new copy, which must not lie in another"
 	}
 	return "--into DATASET names a new copy; with --own-paths the copy is mounted at its own mountpoint, also after a promotion"
+}
+
+// SnapshotsOneByOne reports whether a host cannot snapshot several datasets in one transaction.
+func SnapshotsOneByOne(h *tarnv1.Host) bool {
+	return h.GetCapabilities()["zfs_multi_snapshot"] == "false"
 }
 
 func keepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()["in_place"] == "true" }

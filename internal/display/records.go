@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -259,7 +260,20 @@ func FailoverLoss(behind *durationpb.Duration, loss *tarnv1.LossReport) string {
 	if n := len(loss.GetLostSnapshots()); n > 0 {
 		text += ", " + Plural(n, "snapshot")
 	}
-	return text
+	return text + MembersApart(loss)
+}
+
+// MembersApart returns a remark in brackets on how the members of a group fit together after a forced promotion, or "".
+func MembersApart(loss *tarnv1.LossReport) string {
+	switch apart := loss.GetMembersApart(); {
+	case loss.GetOneInstant():
+		return " (members of one instant)"
+	case apart == nil:
+		return ""
+	case apart.AsDuration() < time.Second:
+		return " (members less than 1s apart)"
+	}
+	return " (members about " + Duration(loss.GetMembersApart()) + " apart)"
 }
 
 // PromotionStep describes a step of a promotion.

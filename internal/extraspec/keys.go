@@ -31,6 +31,7 @@ const (
 	KeepKey         = "tarn:keep"
 	LockGraceKey    = "tarn:lock_grace"
 	ModeKey         = "tarn:mode"
+	OneInstantKey   = "tarn:one_instant" // also the capability of hosts that support it
 	OnIsolationKey  = "tarn:on_isolation"
 	OwnerKey        = "tarn:owner"
 	QuotaKey        = "tarn:quota"

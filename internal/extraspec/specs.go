@@ -54,6 +54,7 @@ type Specs struct {
 	Encryption                        bool          // at rest and, as raw streams, between hosts
 	AutoFailover                      time.Duration // largest loss of an automatic failover; 0 disables it
 	KeepFsidOnLoss                    bool          // keep clients' file handles valid after a loss
+	OneInstant                        bool          // a group fails over to a round that all members have
 	Backup                            bool          // the active replica never moves, and its datasets stay as they are
 }
 
@@ -178,8 +179,8 @@ func (s *Specs) checkBackup(specs map[string]string, violate func(key, rule stri
 	if s.ReplicationType != tarnv1.ReplicationType_REPLICATION_TYPE_DR {
 		violate(BackupKey, "needs "+ReplicationTypeKey+" dr: the copies of a backup are not mounted")
 	}
-	asked := map[string]bool{ServersKey: s.DriverHandlesShareServers, RevertKey: s.RevertToSnapshotSupport, AutoFailoverKey: s.AutoFailover > 0}
-	for _, key := range []string{ServersKey, RevertKey, AutoFailoverKey, AddressKey, AddressPoolKey, OwnerKey, GroupKey, ModeKey} {
+	asked := map[string]bool{ServersKey: s.DriverHandlesShareServers, RevertKey: s.RevertToSnapshotSupport, AutoFailoverKey: s.AutoFailover > 0, OneInstantKey: s.OneInstant}
+	for _, key := range []string{ServersKey, RevertKey, AutoFailoverKey, OneInstantKey, AddressKey, AddressPoolKey, OwnerKey, GroupKey, ModeKey} {
 		if on, isSwitch := asked[key]; on || !isSwitch && specs[key] != "" {
 			violate(key, "is not available for a backup, which is never served, moved or changed")
 		}
@@ -217,6 +218,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		KeepKey:            func(v string) (err error) { s.Keep, err = ParseKeep(v); return err },
 		BackupKey:          boolInto(&s.Backup),
 		EncryptionKey:      boolInto(&s.Encryption),
+		OneInstantKey:      boolInto(&s.OneInstant),
 		SquashKey:          func(v string) (err error) { s.Squash, err = parseSquash(v); return err },
 		OwnerKey:           func(v string) (err error) { s.Owner, err = parseID(v); return err },
 		GroupKey:           func(v string) (err error) { s.Group, err = parseID(v); return err },
@@ -329,6 +331,9 @@ func RepairAfter(specs map[string]string) time.Duration {
 
 // Encrypted reports whether tarn:encryption is on.
 func Encrypted(specs map[string]string) bool { return Truth(specs[EncryptionKey]) }
+
+// OneInstant reports whether the specs ask that a group fails over to one instant.
+func OneInstant(specs map[string]string) bool { return Truth(specs[OneInstantKey]) }
 
 // IsBackup reports whether tarn:backup is on.
 func IsBackup(specs map[string]string) bool { return specs[BackupKey] != "" && Truth(specs[BackupKey]) }

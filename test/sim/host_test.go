@@ -133,8 +133,9 @@ func (s handoverSocket) Listen(context.Context) (net.Listener, error) {
 // engine is the pool of a host as its agent sees it: commands take time, and the pool may be gone.
 type engine struct {
 	*memzfs.Host
-	lost      *atomic.Bool
-	firstCopy time.Duration
+	lost        *atomic.Bool
+	firstCopy   time.Duration
+	slowMembers *sync.Map
 }
 
 func (w *world) openEngine(h *host) engine {
@@ -151,7 +152,7 @@ func (w *world) openEngine(h *host) engine {
 		}
 		return nil
 	})
-	return engine{pool, &h.poolLost, w.cluster.FirstCopy}
+	return engine{pool, &h.poolLost, w.cluster.FirstCopy, &w.slowMembers}
 }
 
 func (e engine) Pools(ctx context.Context) ([]zfs.PoolStatus, error) {
@@ -163,9 +164,15 @@ func (e engine) Pools(ctx context.Context) ([]zfs.PoolStatus, error) {
 
 func (e engine) Receive(ctx context.Context, req zfs.ReceiveRequest, r io.Reader) error {
 	dataset, _, _ := strings.Cut(req.Target, "@")
+	delay := time.Duration(0)
 	if _, _, exists := e.Peek(dataset); !exists {
+		delay = e.firstCopy
+	} else if until, slow := e.slowMembers.Load(dataset); slow {
+		delay = time.Until(until.(time.Time))
+	}
+	if delay > 0 {
 		select {
-		case <-time.After(e.firstCopy):
+		case <-time.After(delay):
 		case <-ctx.Done():
 		}
 	}

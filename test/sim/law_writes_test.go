@@ -74,6 +74,7 @@ func (o *oracle) write() {
 		l, excused := o.ledgerOf(m.share), o.isExcused(m)
 		if l.writer != m && !excused {
 			o.w.note("    %s serves %s in epoch %d", m.machine.name, o.nameOf(m.share), m.epoch)
+			o.checkInstant(l.writer, m)
 			l.writer = m
 			o.checkContent(m)
 		}

@@ -125,11 +125,20 @@ func (c chooser) draw(yield func(step) bool) {
 	events := slices.DeleteFunc(allEvents(), func(e event) bool { return e.weight == 0 || e.weight < 10 && c.r.Float64() < leftOut })
 	c.victims = pick(c.r, [][]*machine{c.machines, c.hosts})
 	for range drawnSteps {
-		if !yield(c.nextStep(events)) {
+		next := c.nextStep(events)
+		if names := c.datasets(); c.hasOneInstant() && len(names) > 0 && c.r.IntN(2) == 0 {
+			if !yield(step{next.pause, "slow-member", []string{pick(c.r, names), "4s"}}) {
+				return
+			}
+			next.pause = 3 * time.Second
+		}
+		if !yield(next) {
 			return
 		}
 	}
 }
+
+func (c chooser) hasOneInstant() bool { return c.tree && c.seed%2 == 0 }
 
 func (c chooser) nextStep(events []event) step {
 	var choices []step
@@ -147,6 +156,9 @@ func (c chooser) nextStep(events []event) step {
 // firstSteps make one or two shares, or a tree.
 func (c chooser) firstSteps() []step {
 	steps := c.shareSteps("a", c.tree)
+	if c.hasOneInstant() {
+		steps = append(steps, step{event: "one-instant", args: []string{"a"}})
+	}
 	if !c.tree && c.r.IntN(3) == 0 {
 		steps = append(steps, c.shareSteps("b", false)...)
 	}

@@ -79,3 +79,27 @@ func TestOwnerReturnsDuringATakeoverWithoutAMember(t *testing.T) {
 		0s boot s1
 	`)
 }
+
+func TestTreeFailsOverToOneInstant(t *testing.T) {
+	for name, steps := range map[string]string{
+		"slow member":   "0s slow-member a/m/n 1m",
+		"slow root":     "0s slow-member a 1m",
+		"new member":    "0s zfs-create a/p \n 70s slow-member a/p 1m",
+		"owner crashes": "0s slow-member a/m 1m \n 6s crash s1",
+		"copy crashes":  "0s slow-member a/m 1m \n 6s crash s2",
+		"promotions":    "0s promote a s2 \n 15s promote a s1 \n 15s slow-member a/m 1m",
+	} {
+		t.Run(name, func(t *testing.T) {
+			replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+				0s tree a s1 s2 manual
+				0s one-instant a
+				0s calm
+				25s calm
+				`+steps+`
+				15s off s1
+				20s force a s2
+				40s boot s1
+			`)
+		})
+	}
+}

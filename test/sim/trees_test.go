@@ -23,6 +23,21 @@ var treeEvents = []event{
 	{"zfs-create", 8, chooser.newDataset, (*world).zfsCreate},
 	{"zfs-rename", 8, chooser.datasetAndNewName, (*world).zfsRename},
 	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
+	{"one-instant", 0, nil, (*world).askForOneInstant},
+	{"slow-member", 0, nil, (*world).slowMember},
+}
+
+func (w *world) askForOneInstant(args []string) error {
+	req := &tarnv1.SetShareSpecsRequest{Id: w.oracle.share(args[0]).GetId(), ExtraSpecs: map[string]string{"tarn:one_instant": "true"}}
+	_, err := ask(w, w.api.Shares.SetShareSpecs, req)
+	return err
+}
+
+// slowMember takes a dataset, and the time for which no increment of it arrives.
+func (w *world) slowMember(args []string) error {
+	d, err := time.ParseDuration(args[1])
+	w.slowMembers.Store(poolName+"/"+args[0], time.Now().Add(d))
+	return err
 }
 
 // createTree takes the tree's name, its host, the host of its first copy, and auto or manual. It acts like `tarn replicate -r`.

@@ -88,6 +88,7 @@ var suites = []suite{
 	servers("years", "TestYears"),
 	servers("writable", "TestWritablePowerCuts"),
 	servers("disk", "TestDiskAlone"),
+	servers("instant", "TestOneInstant"),
 	{name: "random", fresh: true, steps: []step{
 		{name: "properties", packages: seeded, short: true, env: "RAPID_CHECKS=500", flags: "-p 3 -parallel 4"},
 		{name: "fuzz", command: "make fuzz FUZZTIME=5s"},
@@ -111,7 +112,7 @@ func servers(row, test string) suite {
 var (
 	// kernelOnly need the kernel's ZFS or NFS, and so a row of test/vm/suites.
 	kernelOnly = []string{
-		"TestKernel", "TestKernelNFS.*", "TestKernelTree.*", "TestKernelOffsite", "TestKernelBackup", "TestKernelFiles", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
+		"TestKernel", "TestKernelNFS.*", "TestKernelTree.*", "TestKernelOffsite", "TestKernelCopy.*", "TestKernelBackup", "TestKernelFiles", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
 		"TestClientsOfOthersKeepAShareInUse", "TestWatchdogsDriver", "TestIdlePoolsAreNotWritten", "TestEncryptedSharesOnZFS",
 		"TestRawStreamsReturn", "TestChangedKeyTravels", "TestZSuspendedPool",
 	}

@@ -24,24 +24,25 @@ import (
 
 type replicateCmd struct {
 	command.YesFlag
-	Dataset   string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
-	Recursive bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree. Volumes need --backup."`
-	Exclude   []string      `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
-	Backup    bool          `help:"Make a backup: any dataset fits, also a pool's root or a volume, and stays as it is. A backup is never promoted."`
-	WithKeys  bool          `help:"With --backup, as root: confirm that an off-site host may get tarn's own keys unencrypted."`
-	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
-	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
-	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
-	Copy      string        `hidden:"" help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
-	Into      string        `help:"Full name of the copy, which may exist. Defaults to a dataset with a snapshot in common, or else to the same name below the copy's pool." placeholder:"DATASET"`
-	OwnPaths  bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
-	Name      string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
-	Type      string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
-	Keep      string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d." placeholder:"POLICY"`
-	KeepCopy  string        `help:"Retention policy of the copy, if it differs from the share's." placeholder:"POLICY"`
-	NoHistory bool          `help:"Send only the current files, without the dataset's existing snapshots."`
-	DryRun    bool          `help:"Print the plan, and change nothing."`
-	Timeout   time.Duration `help:"How long to wait for the copy." default:"24h"`
+	Dataset    string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
+	Recursive  bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree. Volumes need --backup."`
+	Exclude    []string      `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
+	OneInstant bool          `help:"With -r: after a forced failover all members go on from one instant, as a database on several datasets needs."`
+	Backup     bool          `help:"Make a backup: any dataset fits, also a pool's root or a volume, and stays as it is. A backup is never promoted."`
+	WithKeys   bool          `help:"With --backup, as root: confirm that an off-site host may get tarn's own keys unencrypted."`
+	To         string        `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
+	From       string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
+	Allow      []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
+	Copy       string        `hidden:"" help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
+	Into       string        `help:"Full name of the copy, which may exist. Defaults to a dataset with a snapshot in common, or else to the same name below the copy's pool." placeholder:"DATASET"`
+	OwnPaths   bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
+	Name       string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
+	Type       string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
+	Keep       string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d." placeholder:"POLICY"`
+	KeepCopy   string        `help:"Retention policy of the copy, if it differs from the share's." placeholder:"POLICY"`
+	NoHistory  bool          `help:"Send only the current files, without the dataset's existing snapshots."`
+	DryRun     bool          `help:"Print the plan, and change nothing."`
+	Timeout    time.Duration `help:"How long to wait for the copy." default:"24h"`
 
 	// offsite is true if the target is an off-site host.
 	offsite bool
@@ -127,6 +128,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	answer, err = a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
 		Dataset: c.Dataset, FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Allow: c.Allow, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths, Name: c.Name, ShareType: c.Type,
 		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, Recursive: c.Recursive, Exclude: c.Exclude, Backup: c.Backup, DryRun: true, MaxWait: durationpb.New(planPatience),
+		OneInstant: c.OneInstant,
 	})
 	if err != nil {
 		return nil, err
@@ -135,6 +137,9 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	if answer.GetPlan() == nil {
 		fmt.Fprintf(a.stderr, "%s on %s has become share %s already, and gets its copy on %s\n", c.Dataset, req.GetFromHost(), command.Printable(cmp.Or(answer.GetShare().GetName(), answer.GetShare().GetId())), c.To)
 		a.printUncopied(ctx, a.stderr, answer.GetShare(), c.To)
+		if c.OneInstant {
+			printInstantPlan(a.stderr, &tarnv1.ReplicatePlan{OneInstant: true})
+		}
 		if c.NoHistory || c.KeepCopy != "" || c.offsite {
 			fmt.Fprintln(a.stderr, "not copied: the states that --no-history or the copy's own policy leave out; `tarn history` shows the replicas of each state")
 		}
@@ -205,6 +210,7 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	fmt.Fprintf(w, "  %s\n", adoptionText(found))
 	if c.Recursive {
 		printTreePlan(w, found.GetTree(), req.GetToHost())
+		printInstantPlan(w, plan)
 	} else if plan.GetNoQuota() || plan.GetShareType() == workflow.UnlimitedType {
 		fmt.Fprintln(w, "  it gets no quota")
 	} else {
@@ -229,6 +235,18 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	}
 	if names := found.GetSuspendedProperties(); len(names) > 0 {
 		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage`\n", strings.Join(names, " and "))
+	}
+}
+
+// printInstantPlan says from which states the members go on after a forced failover.
+func printInstantPlan(w io.Writer, plan *tarnv1.ReplicatePlan) {
+	if !plan.GetOneInstant() {
+		fmt.Fprintln(w, "  after a forced failover each member has its own newest state; a database needs --one-instant")
+		return
+	}
+	fmt.Fprintln(w, "  after a forced failover all members go on from one instant, so the slowest one decides the loss")
+	if plan.GetSnapshotsOneByOne() {
+		fmt.Fprintln(w, "  this ZFS snapshots them one by one, so they are only nearly of one instant")
 	}
 }
 

@@ -94,6 +94,7 @@ type specFlags struct {
 	RateLimit       string   `help:"Limit of each replication stream in bytes per second, such as 10M; 0 means no limit (tarn:rate_limit)." placeholder:"RATE"`
 	Keep            string   `help:"Retention policy for replication snapshots, such as 24h:1h,30d:1d; none keeps only the newest (tarn:keep)." placeholder:"POLICY"`
 	AutoFailover    string   `help:"Fail over automatically if the lost writes span at most this time; off disables it (tarn:auto_failover)." placeholder:"DURATION"`
+	OneInstant      *bool    `negatable:"" help:"After a forced failover all members of the group go on from one instant (tarn:one_instant)."`
 	ReplicationType string   `help:"Replication type: readable, dr, or none for a share without replicas." placeholder:"TYPE"`
 	MinSize         string   `help:"Smallest size to which the share may be shrunk; none removes the limit." placeholder:"SIZE"`
 	MaxSize         string   `help:"Largest size to which the share may be extended; none removes the limit." placeholder:"SIZE"`
@@ -117,6 +118,9 @@ func (c *specFlags) request() (*tarnv1.SetShareSpecsRequest, error) {
 	}
 	short[extraspec.RPOKey], short[extraspec.RateLimitKey], short[extraspec.KeepKey] = c.Rpo, c.RateLimit, c.Keep
 	short[extraspec.AutoFailoverKey], short[extraspec.ReplicationTypeKey] = c.AutoFailover, c.ReplicationType
+	if c.OneInstant != nil {
+		short[extraspec.OneInstantKey] = strconv.FormatBool(*c.OneInstant)
+	}
 	if short[extraspec.MinSizeKey], err = sizeSpec("--min-size", c.MinSize); err != nil {
 		return nil, err
 	}

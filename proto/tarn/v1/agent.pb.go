@@ -771,7 +771,9 @@ type Assignment struct {
 	Pledge *PledgeOrder `protobuf:"bytes,484,opt,name=pledge,proto3" json:"pledge,omitempty"`
 	// The owner in a planned promotion may name its newest snapshot as the final one if nothing was written since. The
 	// leader then waits for the target's checked_op_id.
-	ReusesHead    bool `protobuf:"varint,485,opt,name=reuses_head,json=reusesHead,proto3" json:"reuses_head,omitempty"`
+	ReusesHead bool `protobuf:"varint,485,opt,name=reuses_head,json=reusesHead,proto3" json:"reuses_head,omitempty"`
+	// The group has tarn:one_instant. Its owner snapshots all members at once, and its copies report the newest common round.
+	OneInstant    bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1236,6 +1238,13 @@ func (x *Assignment) GetPledge() *PledgeOrder {
 func (x *Assignment) GetReusesHead() bool {
 	if x != nil {
 		return x.ReusesHead
+	}
+	return false
+}
+
+func (x *Assignment) GetOneInstant() bool {
+	if x != nil {
+		return x.OneInstant
 	}
 	return false
 }
@@ -3812,7 +3821,9 @@ type ReplicaReport struct {
 	SnapshotList *SnapshotList `protobuf:"bytes,480,opt,name=snapshot_list,json=snapshotList,proto3" json:"snapshot_list,omitempty"`
 	Pledge       *PledgeReport `protobuf:"bytes,490,opt,name=pledge,proto3" json:"pledge,omitempty"`
 	// The planned promotion for which this target has the final snapshot, no changes of its own, and the share's properties.
-	CheckedOpId   string `protobuf:"bytes,491,opt,name=checked_op_id,json=checkedOpId,proto3" json:"checked_op_id,omitempty"`
+	CheckedOpId string `protobuf:"bytes,491,opt,name=checked_op_id,json=checkedOpId,proto3" json:"checked_op_id,omitempty"`
+	// With Assignment.one_instant: the head and the lag are those of the newest round that the members on this pool share.
+	AtInstant     bool `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4181,6 +4192,13 @@ func (x *ReplicaReport) GetCheckedOpId() string {
 		return x.CheckedOpId
 	}
 	return ""
+}
+
+func (x *ReplicaReport) GetAtInstant() bool {
+	if x != nil {
+		return x.AtInstant
+	}
+	return false
 }
 
 // SnapshotList is a replica's part in the proof that a removal loses nothing.
@@ -4937,6 +4955,8 @@ type DemoteAck struct {
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	HeadGuid      uint64                 `protobuf:"fixed64,3,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	HeadCreatedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=head_created_at,json=headCreatedAt,proto3" json:"head_created_at,omitempty"`
+	// A sealed replica has later data than head_guid, which is the instant of its group.
+	Ahead         bool `protobuf:"varint,540,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4997,6 +5017,13 @@ func (x *DemoteAck) GetHeadCreatedAt() *timestamppb.Timestamp {
 		return x.HeadCreatedAt
 	}
 	return nil
+}
+
+func (x *DemoteAck) GetAhead() bool {
+	if x != nil {
+		return x.Ahead
+	}
+	return false
 }
 
 type RenewLeaseRequest struct {
@@ -6152,7 +6179,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xf3\x12\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\x95\x13\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -6228,7 +6255,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vinheritance\x18\xe3\x03 \x01(\v2\x14.tarn.v1.InheritanceR\vinheritance\x12-\n" +
 	"\x06pledge\x18\xe4\x03 \x01(\v2\x14.tarn.v1.PledgeOrderR\x06pledge\x12 \n" +
 	"\vreuses_head\x18\xe5\x03 \x01(\bR\n" +
-	"reusesHead\"e\n" +
+	"reusesHead\x12 \n" +
+	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
+	"oneInstant\"e\n" +
 	"\vInheritance\x12/\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04upTo\x12%\n" +
 	"\x06copies\x18\x02 \x03(\v2\r.tarn.v1.PeerR\x06copies\"c\n" +
@@ -6444,7 +6473,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xfa\x0f\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x9a\x10\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -6501,7 +6530,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\routside_hours\x18\xcc\x03 \x01(\bR\foutsideHours\x12;\n" +
 	"\rsnapshot_list\x18\xe0\x03 \x01(\v2\x15.tarn.v1.SnapshotListR\fsnapshotList\x12.\n" +
 	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\x12#\n" +
-	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\"\xc4\x03\n" +
+	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\x12\x1e\n" +
+	"\n" +
+	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\"\xc4\x03\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
@@ -6571,12 +6602,13 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\apresent\x18\x04 \x01(\bR\apresent\x12\x18\n" +
 	"\aremoved\x18\x05 \x01(\bR\aremoved\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12+\n" +
-	"\x11provider_location\x18\a \x01(\tR\x10providerLocation\"\x97\x01\n" +
+	"\x11provider_location\x18\a \x01(\tR\x10providerLocation\"\xae\x01\n" +
 	"\tDemoteAck\x12\x13\n" +
 	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\thead_guid\x18\x03 \x01(\x06R\bheadGuid\x12B\n" +
-	"\x0fhead_created_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rheadCreatedAt\"\xe1\x01\n" +
+	"\x0fhead_created_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rheadCreatedAt\x12\x15\n" +
+	"\x05ahead\x18\x9c\x04 \x01(\bR\x05ahead\"\xe1\x01\n" +
 	"\x11RenewLeaseRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +

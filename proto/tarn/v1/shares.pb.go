@@ -1456,7 +1456,9 @@ type ReplicateDatasetRequest struct {
 	// See CreateReplicaRequest.prune_earlier. A plan sets it in the request that it returns, if it has the number.
 	PruneEarlier bool `protobuf:"varint,350,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
 	// Make a backup: a share that never moves, and whose datasets stay as they are.
-	Backup        bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
+	Backup bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
+	// With recursive: the group gets tarn:one_instant.
+	OneInstant    bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1617,6 +1619,13 @@ func (x *ReplicateDatasetRequest) GetBackup() bool {
 	return false
 }
 
+func (x *ReplicateDatasetRequest) GetOneInstant() bool {
+	if x != nil {
+		return x.OneInstant
+	}
+	return false
+}
+
 type ReplicateDatasetResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The request for the next call: without dry_run, and with the hosts, pool and copy that were chosen.
@@ -1706,9 +1715,13 @@ type ReplicatePlan struct {
 	// The findings about the dataset and its existing copy.
 	Preview *ManagePreview `protobuf:"bytes,3,opt,name=preview,proto3" json:"preview,omitempty"`
 	// The share's type sets no quota.
-	NoQuota       bool `protobuf:"varint,400,opt,name=no_quota,json=noQuota,proto3" json:"no_quota,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NoQuota bool `protobuf:"varint,400,opt,name=no_quota,json=noQuota,proto3" json:"no_quota,omitempty"`
+	// The group has tarn:one_instant.
+	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	// The source snapshots the members one after the other, as zfs-fuse does.
+	SnapshotsOneByOne bool `protobuf:"varint,541,opt,name=snapshots_one_by_one,json=snapshotsOneByOne,proto3" json:"snapshots_one_by_one,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReplicatePlan) Reset() {
@@ -1765,6 +1778,20 @@ func (x *ReplicatePlan) GetPreview() *ManagePreview {
 func (x *ReplicatePlan) GetNoQuota() bool {
 	if x != nil {
 		return x.NoQuota
+	}
+	return false
+}
+
+func (x *ReplicatePlan) GetOneInstant() bool {
+	if x != nil {
+		return x.OneInstant
+	}
+	return false
+}
+
+func (x *ReplicatePlan) GetSnapshotsOneByOne() bool {
+	if x != nil {
+		return x.SnapshotsOneByOne
 	}
 	return false
 }
@@ -7981,7 +8008,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\x8d\x04\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xaf\x04\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -8003,19 +8030,24 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\trecursive\x18\x0f \x01(\bR\trecursive\x12\x18\n" +
 	"\aexclude\x18\x10 \x03(\tR\aexclude\x12$\n" +
 	"\rprune_earlier\x18\xde\x02 \x01(\bR\fpruneEarlier\x12\x17\n" +
-	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\"\x8c\x02\n" +
+	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12 \n" +
+	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
+	"oneInstant\"\x8c\x02\n" +
 	"\x18ReplicateDatasetResponse\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
 	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
 	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
-	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"\x90\x01\n" +
+	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"\xe4\x01\n" +
 	"\rReplicatePlan\x12\x1d\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x120\n" +
 	"\apreview\x18\x03 \x01(\v2\x16.tarn.v1.ManagePreviewR\apreview\x12\x1a\n" +
-	"\bno_quota\x18\x90\x03 \x01(\bR\anoQuota\"B\n" +
+	"\bno_quota\x18\x90\x03 \x01(\bR\anoQuota\x12 \n" +
+	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
+	"oneInstant\x120\n" +
+	"\x14snapshots_one_by_one\x18\x9d\x04 \x01(\bR\x11snapshotsOneByOne\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +

@@ -3625,7 +3625,9 @@ type Fencing struct {
 	// The value of fsid_epoch before the last revert, which gets it back if it is cancelled.
 	FormerFsidEpoch uint64 `protobuf:"varint,360,opt,name=former_fsid_epoch,json=formerFsidEpoch,proto3" json:"former_fsid_epoch,omitempty"`
 	// Set while the owner may serve without the leader. A member of a group has none: the group's applies.
-	Pledging      *Pledging `protobuf:"bytes,480,opt,name=pledging,proto3" json:"pledging,omitempty"`
+	Pledging *Pledging `protobuf:"bytes,480,opt,name=pledging,proto3" json:"pledging,omitempty"`
+	// The target has later data than sealed_guid, so its activation reverts it.
+	SealedAhead   bool `protobuf:"varint,540,opt,name=sealed_ahead,json=sealedAhead,proto3" json:"sealed_ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3882,6 +3884,13 @@ func (x *Fencing) GetPledging() *Pledging {
 		return x.Pledging
 	}
 	return nil
+}
+
+func (x *Fencing) GetSealedAhead() bool {
+	if x != nil {
+		return x.SealedAhead
+	}
+	return false
 }
 
 // UnknownReplica is a dataset that is marked as a replica but belongs to no replica of its host. It
@@ -4508,7 +4517,10 @@ type LossReport struct {
 	// "exact" only when the former owner's final state was known, else "at_least".
 	Bound string `protobuf:"bytes,9,opt,name=bound,proto3" json:"bound,omitempty"`
 	// For a group: the member that has lost most, whose times these are. Empty if that is the root.
-	Member        string `protobuf:"bytes,360,opt,name=member,proto3" json:"member,omitempty"`
+	Member string `protobuf:"bytes,360,opt,name=member,proto3" json:"member,omitempty"`
+	// Only in the plan of a group: whether all members go on from one instant, or else how far apart their states are.
+	OneInstant    bool                 `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	MembersApart  *durationpb.Duration `protobuf:"bytes,541,opt,name=members_apart,json=membersApart,proto3" json:"members_apart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4611,6 +4623,20 @@ func (x *LossReport) GetMember() string {
 		return x.Member
 	}
 	return ""
+}
+
+func (x *LossReport) GetOneInstant() bool {
+	if x != nil {
+		return x.OneInstant
+	}
+	return false
+}
+
+func (x *LossReport) GetMembersApart() *durationpb.Duration {
+	if x != nil {
+		return x.MembersApart
+	}
+	return nil
 }
 
 // Loss describes the data that one forced promotion lost, and where they can still be found.
@@ -12256,8 +12282,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x17\n" +
 	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12\x1e\n" +
 	"\n" +
-	"by_pledges\x18\xe0\x03 \x01(\bR\tbyPledges\"\xe6\n" +
-	"\n" +
+	"by_pledges\x18\xe0\x03 \x01(\bR\tbyPledges\"\x8a\v\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x15.tarn.v1.FencingPhaseR\x05phase\x12(\n" +
@@ -12296,7 +12321,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0frecovering_from\x18\xd4\x02 \x01(\tR\x0erecoveringFrom\x12;\n" +
 	"\rrecovery_goal\x18\x9a\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\frecoveryGoal\x12+\n" +
 	"\x11former_fsid_epoch\x18\xe8\x02 \x01(\x04R\x0fformerFsidEpoch\x12.\n" +
-	"\bpledging\x18\xe0\x03 \x01(\v2\x11.tarn.v1.PledgingR\bpledging\"\xfa\x02\n" +
+	"\bpledging\x18\xe0\x03 \x01(\v2\x11.tarn.v1.PledgingR\bpledging\x12\"\n" +
+	"\fsealed_ahead\x18\x9c\x04 \x01(\bR\vsealedAhead\"\xfa\x02\n" +
 	"\x0eUnknownReplica\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -12355,7 +12381,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
 	"\thead_guid\x18\x03 \x01(\x06R\bheadGuid\x12\x1d\n" +
 	"\n" +
-	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xbe\x03\n" +
+	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xa1\x04\n" +
 	"\n" +
 	"LossReport\x12\x1d\n" +
 	"\n" +
@@ -12368,7 +12394,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x16last_known_dirty_bytes\x18\a \x01(\x03R\x13lastKnownDirtyBytes\x12=\n" +
 	"\flast_contact\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\vlastContact\x12\x14\n" +
 	"\x05bound\x18\t \x01(\tR\x05bound\x12\x17\n" +
-	"\x06member\x18\xe8\x02 \x01(\tR\x06member\"\xd5\x01\n" +
+	"\x06member\x18\xe8\x02 \x01(\tR\x06member\x12 \n" +
+	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
+	"oneInstant\x12?\n" +
+	"\rmembers_apart\x18\x9d\x04 \x01(\v2\x19.google.protobuf.DurationR\fmembersApart\"\xd5\x01\n" +
 	"\x04Loss\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12+\n" +
 	"\x06report\x18\x02 \x01(\v2\x13.tarn.v1.LossReportR\x06report\x12\x1d\n" +
@@ -13668,171 +13697,172 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	140, // 69: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	52,  // 70: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
 	139, // 71: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	139, // 72: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	50,  // 73: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	64,  // 74: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 75: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 76: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	139, // 77: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	139, // 78: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 79: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	127, // 80: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	70,  // 81: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	75,  // 82: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	139, // 83: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 84: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	64,  // 85: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	56,  // 86: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	98,  // 87: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	139, // 88: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	55,  // 89: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	107, // 90: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	54,  // 91: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	117, // 92: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	119, // 93: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	120, // 94: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	121, // 95: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	108, // 96: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	139, // 97: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 98: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 99: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	139, // 100: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	139, // 101: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	140, // 102: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	57,  // 103: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 104: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	139, // 105: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 106: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 107: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	39,  // 108: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	105, // 109: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	30,  // 110: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	140, // 111: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	140, // 112: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 113: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	139, // 114: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	60,  // 115: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	139, // 116: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	140, // 117: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	140, // 118: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	139, // 119: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 120: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	139, // 121: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	61,  // 122: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	139, // 123: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	62,  // 124: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	139, // 125: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	139, // 126: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 127: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 128: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	139, // 129: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	64,  // 130: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	67,  // 131: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	139, // 132: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	139, // 133: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	139, // 134: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	104, // 135: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	139, // 136: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	139, // 137: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	139, // 138: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 139: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	128, // 140: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	139, // 141: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	139, // 142: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 143: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 144: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 145: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 146: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	139, // 147: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	139, // 148: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 149: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	129, // 150: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	139, // 151: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	139, // 152: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 153: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	130, // 154: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	139, // 155: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	81,  // 156: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 157: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 158: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 159: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	139, // 160: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	139, // 161: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	131, // 162: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	65,  // 163: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	139, // 164: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 165: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	139, // 166: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	76,  // 167: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	139, // 168: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	80,  // 169: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	79,  // 170: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	141, // 171: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	139, // 172: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	117, // 173: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	78,  // 174: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 175: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	132, // 176: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	139, // 177: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	133, // 178: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	139, // 179: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	139, // 180: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	140, // 181: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	140, // 182: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 183: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	140, // 184: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	50,  // 185: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	78,  // 186: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	91,  // 187: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	134, // 188: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	139, // 189: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	139, // 190: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	139, // 191: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	139, // 192: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	140, // 193: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	139, // 194: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	24,  // 195: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	139, // 196: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	139, // 197: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 198: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 199: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	100, // 200: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 201: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	139, // 202: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 203: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	50,  // 204: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 205: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 206: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	139, // 207: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	103, // 208: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	135, // 209: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	106, // 210: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	136, // 211: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	103, // 212: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	105, // 213: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	140, // 214: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	139, // 215: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	108, // 216: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	139, // 217: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	102, // 218: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	137, // 219: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 220: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	139, // 221: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	138, // 222: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	115, // 223: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	109, // 224: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	139, // 225: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 226: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	139, // 227: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	139, // 228: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	139, // 229: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	140, // 230: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	31,  // 231: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	232, // [232:232] is the sub-list for method output_type
-	232, // [232:232] is the sub-list for method input_type
-	232, // [232:232] is the sub-list for extension type_name
-	232, // [232:232] is the sub-list for extension extendee
-	0,   // [0:232] is the sub-list for field type_name
+	140, // 72: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	139, // 73: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	50,  // 74: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	64,  // 75: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 76: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 77: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	139, // 78: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	139, // 79: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 80: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	127, // 81: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	70,  // 82: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	75,  // 83: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	139, // 84: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 85: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	64,  // 86: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	56,  // 87: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	98,  // 88: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	139, // 89: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	55,  // 90: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	107, // 91: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	54,  // 92: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	117, // 93: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	119, // 94: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	120, // 95: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	121, // 96: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	108, // 97: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	139, // 98: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 99: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 100: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	139, // 101: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	139, // 102: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	140, // 103: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	57,  // 104: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 105: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	139, // 106: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 107: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 108: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	39,  // 109: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	105, // 110: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	30,  // 111: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	140, // 112: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	140, // 113: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 114: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	139, // 115: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	60,  // 116: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	139, // 117: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	140, // 118: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	140, // 119: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	139, // 120: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 121: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	139, // 122: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	61,  // 123: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	139, // 124: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	62,  // 125: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	139, // 126: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	139, // 127: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 128: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 129: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	139, // 130: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	64,  // 131: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	67,  // 132: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	139, // 133: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	139, // 134: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	139, // 135: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	104, // 136: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	139, // 137: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	139, // 138: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	139, // 139: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 140: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	128, // 141: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	139, // 142: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	139, // 143: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 144: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 145: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 146: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 147: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	139, // 148: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	139, // 149: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 150: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	129, // 151: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	139, // 152: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	139, // 153: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 154: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	130, // 155: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	139, // 156: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	81,  // 157: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 158: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 159: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 160: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	139, // 161: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	139, // 162: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 163: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	65,  // 164: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	139, // 165: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 166: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	139, // 167: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	76,  // 168: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	139, // 169: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	80,  // 170: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	79,  // 171: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	141, // 172: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	139, // 173: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	117, // 174: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	78,  // 175: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 176: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	132, // 177: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	139, // 178: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	133, // 179: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	139, // 180: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	139, // 181: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	140, // 182: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	140, // 183: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 184: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	140, // 185: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	50,  // 186: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	78,  // 187: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	91,  // 188: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	134, // 189: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	139, // 190: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	139, // 191: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	139, // 192: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	139, // 193: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	140, // 194: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	139, // 195: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	24,  // 196: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	139, // 197: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	139, // 198: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 199: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 200: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	100, // 201: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 202: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	139, // 203: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 204: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	50,  // 205: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 206: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 207: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	139, // 208: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	103, // 209: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	135, // 210: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	106, // 211: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	136, // 212: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	103, // 213: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	105, // 214: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	140, // 215: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	139, // 216: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	108, // 217: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	139, // 218: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	102, // 219: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	137, // 220: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 221: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	139, // 222: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	138, // 223: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	115, // 224: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	109, // 225: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	139, // 226: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 227: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	139, // 228: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	139, // 229: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	139, // 230: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	140, // 231: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	31,  // 232: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	233, // [233:233] is the sub-list for method output_type
+	233, // [233:233] is the sub-list for method input_type
+	233, // [233:233] is the sub-list for extension type_name
+	233, // [233:233] is the sub-list for extension extendee
+	0,   // [0:233] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }

@@ -6074,6 +6074,8 @@ type CommitSeal struct {
 	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	HeadGuid      uint64                 `protobuf:"fixed64,4,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	HeadCreatedAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=head_created_at,json=headCreatedAt,proto3" json:"head_created_at,omitempty"`
+	// See DemoteAck.ahead.
+	Ahead         bool `protobuf:"varint,540,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6141,6 +6143,13 @@ func (x *CommitSeal) GetHeadCreatedAt() *timestamppb.Timestamp {
 		return x.HeadCreatedAt
 	}
 	return nil
+}
+
+func (x *CommitSeal) GetAhead() bool {
+	if x != nil {
+		return x.Ahead
+	}
+	return false
 }
 
 // CommitProof: lease_expired, stonith or operator_attested, with the loss report.
@@ -8418,14 +8427,15 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
 	"final_guid\x18\x04 \x01(\x06R\tfinalGuid\x12D\n" +
-	"\x10final_created_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x0efinalCreatedAt\"\xb3\x01\n" +
+	"\x10final_created_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x0efinalCreatedAt\"\xca\x01\n" +
 	"\n" +
 	"CommitSeal\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x13\n" +
 	"\x05op_id\x18\x02 \x01(\tR\x04opId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\thead_guid\x18\x04 \x01(\x06R\bheadGuid\x12B\n" +
-	"\x0fhead_created_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\rheadCreatedAt\"\xc1\x01\n" +
+	"\x0fhead_created_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\rheadCreatedAt\x12\x15\n" +
+	"\x05ahead\x18\x9c\x04 \x01(\bR\x05ahead\"\xc1\x01\n" +
 	"\vCommitProof\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x13\n" +
 	"\x05op_id\x18\x02 \x01(\tR\x04opId\x12\x14\n" +

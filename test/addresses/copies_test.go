@@ -1,0 +1,61 @@
+package addresses
+
+import (
+	"strings"
+	"testing"
+)
+
+// pairOfPools runs commands in which $A is a dataset of agent1 at /srv/a, and $B its copy on agent2 at /srv/b/data.
+type pairOfPools struct {
+	*site
+	names *strings.Replacer
+}
+
+func newPairOfPools(t *testing.T) pairOfPools {
+	s := newSite(t, "kernel")
+	p := pairOfPools{s, strings.NewReplacer("$A", s.poolOf("agent1")+"/data", "$B", s.poolOf("agent2")+"/copies/data")}
+	p.script("zfs create -o mountpoint=/srv/a $A; zfs create -o mountpoint=/srv/b $(dirname $B)")
+	return p
+}
+
+func (p pairOfPools) script(text string) {
+	p.t.Helper()
+	p.sh("", p.names.Replace(text))
+}
+
+func (p pairOfPools) until(text string) {
+	p.t.Helper()
+	p.eventually(func() error { return p.try("", p.names.Replace(text)) })
+}
+
+func (p pairOfPools) replicate(flags string) {
+	p.tarn(p.names.Replace("replicate $A --from agent1 --to agent2 --into $B --yes " + flags))
+}
+
+// Another tool's zfs receive -F discards a write that the copy has, and leaves tarn's bookmark.
+func TestKernelCopyAfterForcedReceive(t *testing.T) {
+	p := newPairOfPools(t)
+	const put = "put() { dd if=/dev/urandom of=$1/file bs=128k count=1 seek=$2 conv=notrunc,fsync; }; "
+	p.script(put + "put /srv/a 3; zfs snapshot $A@one; zfs send $A@one | zfs receive -o mountpoint=/srv/c $A-standby; put /srv/a 1")
+	p.replicate("--backup")
+	p.script("sleep 60") // retention makes the bookmark
+	p.until("zfs list -H -t bookmark $A | grep $(zfs list -H -t snapshot -s createtxg -o guid $B | tail -1)")
+	p.script(put + "put /srv/c 2; zfs snapshot $A-standby@two; zfs send -i @one $A-standby@two | zfs receive -F $A; put /srv/a 0")
+	p.tarn("replica resync data/agent2 --wait")
+	p.script("zfs clone -o mountpoint=/srv/d $(zfs list -H -t snapshot -s createtxg -o name $B | tail -1) $B-clone; cmp /srv/a/file /srv/d/file")
+	p.says("replica divergent list data", "divergent/")
+}
+
+// Only the first owner has had large blocks, so it refuses the increments of the next one.
+func TestKernelCopyRefusesSmallBlocks(t *testing.T) {
+	p := newPairOfPools(t)
+	p.script(`zfs set recordsize=1M $A; head -c 2M /dev/urandom >/srv/a/large; zfs snapshot $A@early; rm /srv/a/large
+		zfs set recordsize=128k $A; zfs snapshot $A@one; zfs send $A@one | zfs receive -u $B`)
+	p.replicate("--own-paths")
+	p.promote("data", "agent2")
+	p.script("echo new >/srv/b/data/file")
+	p.says("replica show data/agent1", "tarn replica mend")
+	p.tarn("replica mend data/agent1 --yes")
+	p.until("grep new /srv/a/file")
+	p.script("zfs list -H -t snapshot -o name | grep 'divergent.*@early'")
+}
