@@ -160,6 +160,9 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if at := found.GetPath(); err == nil && found.GetObstacle() != "" && !q.GetSecondary() && place.IsSystemPath(at) && !place.Allowable(at) {
 		found.FitsBackup = true
 	}
+	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.cfg.Storage == StorageZFS {
+		err = adoption.ForeseeEncryption(ctx, e.storage, e.cfg.root(pool), q, found)
+	}
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
 		err = adoption.ForeseeHistory(ctx, e.storage, q, found)
 	}
@@ -247,6 +250,7 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 		if name := holders[guid]; name != "" {
 			return e.foreseeAdoption(ctx, &tarnv1.ManageQuestion{
 				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(), Tree: q.GetTree(), Keep: q.GetKeep(), Backup: q.GetBackup(),
+				PoolKey: q.GetPoolKey(),
 			})
 		}
 	}

@@ -78,7 +78,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c.Cadence, c.Inventory, c.Lease = cadence, f.pools.inventories[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, &f.order, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
-	c.Team = f.order.teamOf(as)
+	c.Team, c.PoolEncrypts = f.order.teamOf(as), f.pools.keys.of(as.GetPool()).encrypts
 	c.Pace, c.PoolGUID = f.turns.Pace(as.GetPool()), f.pools.Prepared(as.GetPool())
 	if f.offsite != nil {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }

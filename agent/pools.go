@@ -33,6 +33,7 @@ type hostPools struct {
 	board       *stream.Board // announces the newest snapshots to receivers
 	clocks      *retention.Clocks
 	workers     *workers
+	keys        poolKeys
 	// news triggers a report, and again triggers a new registration.
 	news, again signal
 }
@@ -52,7 +53,7 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
 	}
 	p.Watch = &pools.Watch{
-		Inventory: storage, Names: names, Every: cfg.ReportInterval, Prepare: (&preparer{cfg, storage, p.orphans}).prepare,
+		Inventory: storage, Names: names, Every: cfg.ReportInterval, Prepare: (&preparer{cfg, storage, p.orphans, &p.keys}).prepare,
 		Changed: p.changed, Log: cfg.Logger,
 	}
 	p.damages = map[string]*pools.Damages{}
@@ -139,18 +140,23 @@ type preparer struct {
 	cfg     Config
 	storage *hostStorage
 	orphans *pools.Orphans
+	keys    *poolKeys
 }
 
 // prepare creates the pool's base dataset. It also unexports and unmounts the replicas that a previous
 // agent process left writable, unless their right to write was resumed.
 func (p *preparer) prepare(ctx context.Context, pool string) error {
-	if _, err := p.storage.Capabilities(ctx); err != nil {
+	able, err := p.storage.Capabilities(ctx)
+	if err != nil {
 		return fmt.Errorf("ask storage for its capabilities: %w", err)
 	}
 	root := p.cfg.root(pool)
-	err := p.storage.Create(ctx, root, p.properties(pool), true)
+	err = p.storage.Create(ctx, root, p.properties(pool), true)
 	if errors.Is(err, zfs.ErrExists) {
 		err = p.setMissingProperties(ctx, root, p.properties(pool))
+	}
+	if err == nil {
+		err = p.keys.look(ctx, p.storage, able, pool, root)
 	}
 	if err != nil {
 		return fmt.Errorf("prepare %s: %w", root, err)

@@ -66,6 +66,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	}
 	for _, p := range r.cfg.Pools {
 		pool := describePool(p, pools.Find(status, p.Name))
+		pool.Capabilities = r.pools.keys.of(p.Name).addTo(pool.GetCapabilities())
 		if r.mirrored == "true" && p.ReplicationDomain != "" {
 			pool.ReplicationTypes = append(pool.ReplicationTypes, tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE)
 		}

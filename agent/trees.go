@@ -149,7 +149,7 @@ func (t *trees) tellUncopied(group *tarnv1.Assignment, all []*tarnv1.Assignment)
 // inputOf returns the input for a survey of a group, and a text that changes with its members.
 func (t *trees) inputOf(group *tarnv1.Assignment, all []*tarnv1.Assignment) (tree.Input, string) {
 	in := t.input(cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree())
-	in.Backup = inventory.AssignedKind(group) != ""
+	in.Backup, in.PoolKey = inventory.AssignedKind(group) != "", group.GetPoolKey()
 	var state []string
 	for _, as := range all {
 		if as.GetGroupId() == group.GetGroupId() && as.GetMemberName() != "" && as.GetPool() == group.GetPool() {
@@ -294,7 +294,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	root, err := e.storage.Dataset(ctx, q.GetDataset())
 	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root) && inventory.KindOf(root) != place.Inert
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
-	if !container {
+	if found.PoolKey = root.InheritsPoolKey(); !container {
 		found, err = e.foreseeDataset(ctx, q)
 	} else if err = e.places.Do(ctx, place.CheckTree, place.Place{Dataset: q.GetDataset(), Path: found.GetPath(), Tree: "preview"}); err != nil {
 		if why, refused := errors.AsType[place.Refusal](err); refused {
@@ -310,6 +310,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	if found.Tree = new(tarnv1.TreeSurvey); found.GetObstacle() == "" {
 		in := e.trees.input(root.Name, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
 		in.Backup, in.HasFiles = q.GetBackup(), (&trees{storage: e.storage, walked: map[zfs.GUID]walk{}}).hasFiles(ctx, in.Base)
+		in.PoolKey = q.GetPoolKey()
 		found.Tree, _, err = e.trees.survey(ctx, in, false)
 	}
 	return found, err

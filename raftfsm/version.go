@@ -49,7 +49,7 @@ const (
 	// Version13 keeps a service address reserved while a host that lost its share may still serve at it, and keeps
 	// the source of a recovery from being deleted. A member that a recovery finds gets its group's off-site settings, and
 	// an epoch that passes a foreign one has no base. A denial waits for a readable copy that is being created.
-	// It adds tarn:one_instant.
+	// It adds tarn:one_instant and tarn:pool_encryption.
 	Version13 = 13
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version13
@@ -70,7 +70,8 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if cmd.GetRemoveHost().GetAttested() || cmd.GetCommitSeal().GetAhead() || setsSpec(cmd, extraspec.OneInstantKey) {
+	if cmd.GetRemoveHost().GetAttested() || cmd.GetCommitSeal().GetAhead() ||
+		setsSpec(cmd, extraspec.OneInstantKey) || setsSpec(cmd, extraspec.PoolEncryptionKey) {
 		return Version13
 	}
 	if c := cmd.GetSetHostEvacuated(); cmd.GetDeleteReplica().GetAutomatic() || c.GetEnds() || c.GetExpectedRevision() != 0 ||

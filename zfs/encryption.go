@@ -3,6 +3,7 @@ package zfs
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -84,3 +85,18 @@ func RefusesKey(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && strings.Contains(strings.ToLower(e.Text), syscall.EACCES.Error())
 }
+
+// hasSafeDecryptingSends reads the output of zfs version. In older modules, a stream that is not raw can leave permanent
+// errors in an encrypted source (OpenZFS issue 12014).
+func hasSafeDecryptingSends(versions string) bool {
+	_, module, _ := strings.Cut(versions, "zfs-kmod-")
+	var major, minor, patch int
+	if _, err := fmt.Sscanf(module, "%d.%d.%d", &major, &minor, &patch); err != nil {
+		return false
+	}
+	release := 100*major + minor
+	return release > 203 || release == 203 && patch >= 3 || release == 202 && patch >= 8
+}
+
+// InheritsPoolKey reports whether the dataset is encrypted with the key of its pool's top dataset.
+func (d Dataset) InheritsPoolKey() bool { return d.Encrypted && d.EncryptionRoot == poolOf(d.Name) }

@@ -10,6 +10,7 @@ import (
 
 // build describes the capabilities of the installed tools, independent of pool features.
 type build struct {
+	decryptingSends bool
 	engine, version string
 	number          int // 203 for 2.3, 0 for unknown
 
@@ -129,7 +130,7 @@ func (h *Host) probeVersion(ctx context.Context, b *build) error {
 		b.engine, b.version, b.number = "openzfs", "0.7", 7 // has bookmarks but no zfs version
 		if v, n := readVersion(string(out)); v != "" {
 			b.version, b.number = v, n
-			b.snapshotsChanged = n >= 202
+			b.snapshotsChanged, b.decryptingSends = n >= 202, hasSafeDecryptingSends(string(out))
 		}
 		return nil
 	}
@@ -196,7 +197,7 @@ func (h *Host) Capabilities(ctx context.Context) (Capabilities, error) {
 		// whether a stream needs feature@zstd_compress, so the receiver tries -c and falls back to
 		// streams without it.
 		Compressed: b.compressed && f.lz4, LargeBlocks: b.largeBlocks && f.largeBlocks, EmbeddedData: b.embedded && f.embedded && f.lz4,
-		Raw: b.raw && f.encryption, Encryption: b.raw && f.encryption && b.number >= encryptionSince,
+		Raw: b.raw && f.encryption, Encryption: b.raw && f.encryption && b.number >= encryptionSince, DecryptingSends: b.decryptingSends,
 	}, nil
 }
 

@@ -256,5 +256,6 @@ type Capabilities struct {
 	LargeBlocks       bool // -L
 	EmbeddedData      bool // -e
 	Raw               bool // -w, and the pools support encryption
+	DecryptingSends   bool // an encrypted dataset can be sent without -w safely (2.2.8, 2.3.3)
 	Encryption        bool // encryption is usable: raw streams can be sent back safely (2.2)
 }

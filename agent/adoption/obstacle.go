@@ -39,6 +39,8 @@ type Terms struct {
 	// InTree means that the replica belongs to a group, and Member that it is not its root.
 	InPlace, InTree, Member bool
 	Secondary, Encrypted    bool
+	// PoolKey means that the share has tarn:pool_encryption.
+	PoolKey bool
 	// Kind is set for the source or the copy of a backup.
 	Kind place.Kind
 	// TakesOrphan allows a dataset below the base whose replica the cluster does not know.
@@ -139,10 +141,17 @@ func (t Terms) IsOrphan(c *Candidate) bool {
 }
 
 // checkKey returns the reason why the dataset's encryption prevents its adoption, or "". The
-// encryption must match the share's type, and an encrypted dataset must be its own encryption root,
-// because one that inherits its key cannot be renamed out of that root.
+// encryption must match the share's type, and an encrypted dataset must be its own encryption root, or
+// inherit the key of its pool. It could not be renamed out of any other root, as a divergent copy has to.
 func (t Terms) checkKey(c *Candidate) Obstacle {
 	switch {
+	case t.PoolKey && !t.Encrypted && !c.InheritsPoolKey():
+		return Obstaclef("dataset %s does not inherit the key of its pool, as the share's type asks (tarn:pool_encryption)", c.Name)
+	case t.PoolKey && !t.Encrypted && !c.KeyLoaded:
+		return Obstaclef("dataset %s is locked: run `zfs load-key %s` first", c.Name, c.EncryptionRoot)
+	case t.PoolKey && !t.Encrypted:
+	case c.InheritsPoolKey() && !t.Encrypted && !t.Secondary:
+		return Obstaclef("dataset %s inherits the key of its pool: choose a share type with tarn:pool_encryption. `tarn replicate` without --type makes one", c.Name)
 	case c.EncryptionRoot == "" && t.Encrypted:
 		return Obstaclef("dataset %s is not encrypted, and the share's type asks for it (tarn:encryption): choose another type", c.Name)
 	case c.EncryptionRoot != "" && c.EncryptionRoot != c.Name:

@@ -43,7 +43,7 @@ func (h Host) Foresee(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.Ma
 	}
 	t := Terms{Base: h.Base, Path: q.GetPath(), SizeGiB: q.GetSizeGib(), Secondary: q.GetSecondary(), Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan()}
 	t.InPlace = q.GetCreate() || q.GetInPlace() && !strings.HasPrefix(name, h.Base+"/")
-	t.InTree, t.Kind = t.InPlace && q.GetTree() != nil, kindOf(q)
+	t.InTree, t.Kind, t.PoolKey = t.InPlace && q.GetTree() != nil, kindOf(q), q.GetPoolKey()
 	c, err := Look(ctx, h.Engine, h.Base, name, h.Assigned)
 	switch {
 	case err != nil:
@@ -101,6 +101,7 @@ func (h Host) describe(ctx context.Context, t Terms, c *Candidate) (*tarnv1.Mana
 	out := &tarnv1.ManageFinding{
 		Obstacle: t.Check(c).Error(), UsedBytes: d.Used, SizeGib: cmp.Or(t.SizeGiB, SizeGiB(&d)), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
 		RenamedBelow: h.Base, SwitchedOff: like.Exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0, Encrypted: d.Encrypted,
+		PoolKey: d.InheritsPoolKey(),
 	}
 	asBackup := t
 	asBackup.Kind, asBackup.Encrypted = place.Source, d.Encrypted

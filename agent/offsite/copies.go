@@ -122,7 +122,8 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 	marks := inventory.UnknownOf(c.Dataset)
 	m := &tarnv1.StoredCopy{
 		Dataset: c.Name, Guid: uint64(c.GUID), ShareId: c.ShareID, ReplicaId: marks.GetReplicaId(), Epoch: marks.GetEpoch(), Encrypted: c.Encrypted,
-		Divergent: c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: max(0, c.Used-c.below), States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
+		InheritsKey: c.InheritsPoolKey() || c.Encrypted && c.EncryptionRoot != c.Name && c.Origin == "",
+		Divergent:   c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: max(0, c.Used-c.below), States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
 		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
 		Stays: c.journal().Message(), DivergentReason: inventory.CopyOf(c.Dataset).GetReason(), DivergentAt: inventory.CopyOf(c.Dataset).GetCreatedAt(),
 	}

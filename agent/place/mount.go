@@ -128,7 +128,7 @@ func (s *Store) mountable(ctx context.Context, r Record) ([]zfs.Dataset, error) 
 	case err != nil || s.cfg.NoPaths:
 	case list[0].Mountpoint != r.mountpoint():
 		err = fmt.Errorf("%s has inherited another mountpoint: %w", r.Dataset, zfs.ErrNotExist)
-	case zfs.KernelModule() && !list[0].Mounted && !slices.ContainsFunc(list, func(d zfs.Dataset) bool { return d.Encrypted }): // keys come late
+	case zfs.KernelModule() && !list[0].Mounted && !slices.ContainsFunc(list, func(d zfs.Dataset) bool { return d.Encrypted && !d.KeyLoaded }):
 		s.turns.handDown(listing{slices.Clone(list), time.Now()})
 	}
 	return list, err

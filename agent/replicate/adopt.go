@@ -39,6 +39,7 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 	defer cancel()
 	p, err := w.cfg.Source.Pull(asked, stream.Request{
 		Source: a.GetSource(), Share: a.GetShareId(), Replica: a.GetReplicaId(), Epoch: a.GetEpoch(), Have: have,
+		Confidential: w.cfg.PoolEncrypts,
 	})
 	if err == nil {
 		p.Close()

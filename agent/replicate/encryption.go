@@ -49,6 +49,8 @@ func (s *state) checkEncryption() error {
 	switch {
 	case !s.a.GetEncrypted() && own:
 		return errEncrypted
+	case s.a.GetPoolKey() && !ds.Encrypted:
+		return errNotEncrypted
 	case !s.a.GetEncrypted() || own:
 		return nil
 	case ds.Encrypted:

@@ -35,6 +35,8 @@ type facts struct {
 	// parent of that name no longer exists.
 	former *adoption.Candidate
 	orphan bool
+	// poolErr is the reason why the pool cannot encrypt a new dataset of the replica.
+	poolErr error
 }
 
 // flags returns the flags of the streams by which the dataset was received, or "" if unknown.

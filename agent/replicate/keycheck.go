@@ -29,6 +29,8 @@ type keyWatch struct {
 	file     keyFile
 	seen     time.Time // when the key's status was last read
 	renewals uint64    // changes with each snapshot that is requested to replicate a changed key
+	// belowEncrypted is the result of lookAbove, once lookedAbove is set.
+	lookedAbove, belowEncrypted bool
 }
 
 // keyFile is the result of the last check of the key file.

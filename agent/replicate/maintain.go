@@ -60,6 +60,7 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	delete(w.failures, doPrune)
 	w.upkeep.pruned = pruned{at: now, count: len(w.s.f.versions), keep: w.s.a.GetKeep()}
 	w.measureHistory(ctx)
+	w.lookAbove(ctx)
 	return true
 }
 

@@ -33,7 +33,7 @@ func (s *state) marked(m inventory.Marks) bool { return m.Are(s.a.GetReplicaId()
 func (s *state) terms() adoption.Terms {
 	return adoption.Terms{
 		Base: s.l.root(), Replica: s.a.GetReplicaId(), Path: s.a.GetPath(), SizeGiB: s.a.GetSizeGib(), InPlace: s.inPlace(), InTree: s.inTree(), Member: s.isMember(), Kind: s.kind(),
-		Secondary: s.following(), Encrypted: s.a.GetEncrypted(), TakesOrphan: s.a.GetTakesOrphan(), Unrelated: s.unrelated,
+		Secondary: s.following(), Encrypted: s.a.GetEncrypted(), PoolKey: s.a.GetPoolKey(), TakesOrphan: s.a.GetTakesOrphan(), Unrelated: s.unrelated,
 	}
 }
 

@@ -75,6 +75,7 @@ func (w *Worker) request(a action) stream.Request {
 	req := stream.Request{
 		Source: s.GetSource(), Share: s.GetShareId(), Replica: s.GetReplicaId(), Epoch: s.GetEpoch(),
 		RateLimit: s.GetOptions().GetRateLimit(), Want: a.want, Can: w.cfg.Can, Until: w.s.until,
+		Confidential: w.cfg.PoolEncrypts || s.GetEncrypted(),
 	}
 	if a.want != 0 {
 		req.Source, req.Share = s.GetCloneSource().GetSource(), s.GetCloneSource().GetShareId()

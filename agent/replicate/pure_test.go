@@ -126,6 +126,9 @@ func TestStep(t *testing.T) {
 		{"former owner: its log may have more than its head", stateFor(secondary, 4, primary, func(s *state) {
 			s.opened, s.f.ds.Written, s.f.ds.Mountpoint = false, 5, "/p/r"
 		}), doReadLog},
+		{"former owner: its log waits for the key of its pool", stateFor(secondary, 4, primary, func(s *state) {
+			s.opened, s.f.ds.Mountpoint, s.f.ds.Encrypted, s.f.ds.EncryptionRoot, s.keyErr = false, "/p/r", true, "p", lockedPool("p")
+		}), doRefuse},
 		{"former owner: a log that is mounted nowhere", stateFor(secondary, 4, primary, func(s *state) { s.opened, s.f.ds.Mountpoint = false, "" }), doPath},
 		{"copy: somebody took its mountpoint away", stateFor(secondary, 3, replica, func(s *state) { s.f.ds.Mountpoint = "" }), doPath},
 		{"copy: somebody keeps it from being mounted", stateFor(secondary, 3, replica, func(s *state) { s.f.ds.CanMount, s.f.ds.Mountpoint = off, "" }), doUnbar},

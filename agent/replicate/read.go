@@ -56,6 +56,9 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 		}
 		f.base = w.tokenBase(ctx, f.ds.ResumeToken)
 	}
+	if err := w.readPoolKey(ctx, &f); err != nil {
+		return f, err
+	}
 	if err := w.readStaging(ctx, l, &f); err != nil {
 		return f, err
 	}

@@ -114,7 +114,10 @@ func (s *state) completeUntil(v zfs.Version) time.Time {
 
 // describeKey adds to the report whether this host has the key to serve an encrypted share.
 func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
-	if !w.s.needsKey() || w.s.f.ds == nil {
+	if r.Encryption = w.encryption(); w.s.poolLocked() {
+		r.KeyState = tarnv1.KeyState_KEY_STATE_MISSING
+	}
+	if !w.s.needsKey() {
 		return
 	}
 	if w.cfg.Keys != nil {

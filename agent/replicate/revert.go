@@ -73,6 +73,7 @@ func rejoinRules(s *state) []rule {
 		must(!f.ds.ReadOnly, do(doReadOnly)),
 		may(s.mountBlocked(), do(doUnbar)),
 		may(!s.mountBlocked() && s.misplaced(), do(doPath)),
+		s.awaitPoolKey(leave),
 		must(f.marks.Role == inventory.RolePrimary && !rebasing && s.canReplayLog(), do(doReadLog)),
 		must(dirty && !rebasing, do(doSealHead)),
 		must(s.following() && s.unexamined(), do(doExamineTail)),

@@ -124,6 +124,7 @@ func createRules(s *state) []rule {
 		must(s.a.GetEncrypted() && src != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errKeyedClone)),
 		must(s.a.GetEncrypted() && !s.hasKeyDir, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errNoKeys)),
 		must(src != nil && src.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoOrigin)),
+		poolKeyRule(s),
 		must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
 		must(s.stagingUnusable(), do(doDropStaging)),
 		must(src != nil && complete, do(doInstallStaging)),
@@ -172,6 +173,7 @@ func stagingRules(s *state) []rule {
 	return []rule{
 		must(s.inRecovery() && s.f.arrived == 0, do(doIdle)), // a complete copy is installed, so that it can come back
 		must(s.a.GetSource() == nil && !s.inRecovery(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
+		poolKeyRule(s),
 		must(s.unclaimed(), do(doClaim)),
 		must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
 		must(s.stagingUnusable(), do(doDropStaging)),
@@ -233,6 +235,7 @@ func followRules(s *state) []rule {
 		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
 		may(s.hasRemovedSnapshot(), do(doRetire)),
 		may(s.a.GetSource() == nil && !s.inRecovery(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
+		may(s.poolLocked(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, s.keyErr)),
 		// Do not receive on top of damaged data.
 		may(s.damage != nil && !s.inRecovery(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, s.damage)),
 		may(!s.pulling && s.flags != "" && (s.f.flags() == "" || s.flags == withoutCompression(s.f.flags())), do(doKeepFlags)),
@@ -266,6 +269,7 @@ func fencedRules(s *state) []rule {
 		// Otherwise the marks bring readonly=on along, which saves a transaction group.
 		must(!f.ds.ReadOnly && (!s.opened || s.markedFenced() || s.backoff(doFinal) || s.backoff(doMark)), do(doReadOnly)),
 		may(s.markedFenced() && s.unexamined(), do(doExamineTail)),
+		s.awaitPoolKey(s.logUnreplayed()),
 		must(!s.final() || s.canReplayLog(), do(doFinal)),
 		must(!s.markedFenced(), floor),
 	}
@@ -275,7 +279,7 @@ func fencedRules(s *state) []rule {
 // dataset serves as that, unless a stream has to carry a changed key.
 func (s *state) final() bool {
 	name := s.head().Name
-	reused := s.markedFenced() || s.a.GetReusesHead() && s.opened && !s.f.ds.Encrypted
+	reused := s.markedFenced() || s.a.GetReusesHead() && s.opened && !s.a.GetEncrypted()
 	return naming.IsFinal(name, s.a.GetEpoch()) && s.f.ds.Written <= 0 || reused && naming.IsReplication(name) && s.f.ds.Written == 0
 }
 

@@ -221,6 +221,9 @@ func (w *Worker) keyDue(now time.Time) bool {
 	if w.s.locked() && w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 		every = keyEvery / 2 // each wake-up after keyEvery counts
 	}
+	if w.s.inheritsKey() {
+		return w.s.locked() && !w.s.pulling && now.Sub(w.key.seen) > min(every, poolKeyEvery)
+	}
 	return w.s.needsKey() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.key.seen) > every
 }
 
@@ -236,6 +239,9 @@ func (w *Worker) lookForKey() {
 func (w *Worker) keyTrouble() error {
 	if !w.s.locked() {
 		return nil
+	}
+	if w.s.inheritsKey() {
+		return lockedPool(w.s.f.ds.EncryptionRoot)
 	}
 	_, err := w.keySources()
 	return err
@@ -342,7 +348,7 @@ func (w *Worker) obstructed() bool {
 	for _, byHand := range []error{errMissing, errSourceMissing, errForeign, errNotEncrypted, errEncrypted, errInherited} {
 		unfit = unfit || errors.Is(w.refusal.err, byHand)
 	}
-	return unfit || renamed
+	return unfit || renamed || w.s.f.poolErr != nil
 }
 
 // dropOldFailures drops the failures whose backoff had expired when the round began and whose action was no

@@ -241,7 +241,9 @@ func (s *state) readable() bool {
 }
 
 // locked reports whether the replica needs a key that is not loaded.
-func (s *state) locked() bool { return s.needsKey() && s.f.ds != nil && !s.f.ds.KeyLoaded }
+func (s *state) locked() bool {
+	return (s.needsKey() || s.inheritsKey()) && s.f.ds != nil && !s.f.ds.KeyLoaded
+}
 
 // canReplayLog reports whether the intent log may hold writes that are in no snapshot, and readLog can
 // replay it.

@@ -45,7 +45,7 @@ func (w *Worker) awaitMounts(ctx context.Context) error {
 // mustMove reports whether the copy of a member has yet to repeat a rename.
 func (s *state) mustMove() bool {
 	wanted := s.a.GetWantedDataset()
-	return wanted != "" && wanted != s.l.place && !s.unclaimed() && !s.open() && !s.pulling
+	return wanted != "" && wanted != s.l.place && !s.unclaimed() && !s.open() && !s.pulling && !s.poolLocked()
 }
 
 func (w *Worker) moveInTree(ctx context.Context) error {

@@ -152,6 +152,18 @@ func TestPlainStreamWithoutPipes(t *testing.T) {
 	}
 }
 
+func TestConfidentialStreamStaysInsideTLS(t *testing.T) {
+	r, _ := plainRig(t, 0, func(h *memzfs.Host) Engine { return h })
+	req := r.request()
+	req.Confidential = true
+	p, err := r.client.Pull(t.Context(), req)
+	fatal(t, err)
+	defer p.Close()
+	if p.plain != nil {
+		t.Error("the stream is plain")
+	}
+}
+
 func TestPlainRateLimitHolds(t *testing.T) {
 	data := random(t, 400<<10)
 	r, _ := plainRig(t, 0, func(h *memzfs.Host) Engine { return pipeEngine{h, data, 1 << 20} })

@@ -53,6 +53,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
+	req.Plain = req.Plain && !g.Raw && !g.Confidential
 	s.send(w, r, req, p, src)
 }
 

@@ -49,6 +49,8 @@ type Grant struct {
 	Epoch uint64
 	// Raw is true if the share is encrypted and is sent with zfs send --raw.
 	Raw bool
+	// Confidential keeps the stream inside TLS, also on a trusted network. So does Raw.
+	Confidential bool
 	// Flags are the zfs.StreamFlags with which the source received its own data, or empty if it never
 	// received any.
 	Flags string

@@ -48,6 +48,8 @@ type Input struct {
 	// Backup means that the group is one. Others then has the shares of this host's other replicas, by dataset or container.
 	Backup bool
 	Others map[string]string
+	// PoolKey means that the group has tarn:pool_encryption.
+	PoolKey bool
 	// Properties are those of the datasets, by name. They may be missing.
 	Properties map[string]zfs.Properties
 	// Members are by replica.
@@ -226,6 +228,7 @@ func (s *surveyor) visitNew(d zfs.Dataset, name string) {
 	if why == "" && !s.Backup {
 		why, remedy = s.obstacleToMoving(d)
 		s.out.FitsBackup = s.out.GetFitsBackup() || why != ""
+		s.out.PoolKey = s.out.GetPoolKey() || d.InheritsPoolKey() && !d.Volume
 	}
 	if d.Volume {
 		s.Uncopied(d)
@@ -238,11 +241,15 @@ func (s *surveyor) visitNew(d zfs.Dataset, name string) {
 		if s.Backup {
 			d.Mountpoint = "" // its copy has none
 		}
-		s.out.Found = append(s.out.Found, &tarnv1.TreeDataset{Name: name, Path: d.Mountpoint, Encrypted: d.Encrypted})
+		s.out.Found = append(s.out.Found, &tarnv1.TreeDataset{Name: name, Path: d.Mountpoint, Encrypted: d.Encrypted && !s.usesPoolKey(d)})
 	}
 	if d.Origin != "" {
 		s.out.CloneCount, s.out.CloneBytes = s.out.GetCloneCount()+1, s.out.GetCloneBytes()+d.Referenced
 	}
+}
+
+func (s *surveyor) usesPoolKey(d zfs.Dataset) bool {
+	return s.PoolKey && !s.Backup && d.InheritsPoolKey()
 }
 
 // returns reports whether a dataset is a member that a forced promotion left behind. That is neither mounted nor writable.
@@ -273,7 +280,9 @@ func (s *surveyor) obstacleToMoving(d zfs.Dataset) (why, remedy string) {
 	switch word, returns := display.ShellWord(d.Name), s.returns(d); {
 	case d.Volume:
 		return "is a volume, which only a backup can have", ""
-	case d.Encrypted && d.EncryptionRoot != d.Name:
+	case s.PoolKey && !d.Encrypted:
+		return "has encryption=off, unlike its tree and its copies", "move its files into a new dataset"
+	case d.Encrypted && d.EncryptionRoot != d.Name && !s.usesPoolKey(d):
 		return "inherits the key of " + d.EncryptionRoot + ", and a failback could leave it unmountable",
 			"give it a key of its own: `zfs change-key -o keyformat=raw -o keylocation=file:///KEYFILE " + word + "`"
 	case d.Mounted && d.Mountpoint == "":

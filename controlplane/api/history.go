@@ -230,7 +230,7 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 // host needs none.
 func (c *core) lacksKey(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica) bool {
 	missing := func(s *tarnv1.Share) bool {
-		return extraspec.Encrypted(s.GetExtraSpecs()) && c.Soft.Observation(v.Beside(s, r).GetId(), time.Now()).GetKeyState() == tarnv1.KeyState_KEY_STATE_MISSING
+		return c.Soft.Observation(v.Beside(s, r).GetId(), time.Now()).GetKeyState() == tarnv1.KeyState_KEY_STATE_MISSING
 	}
 	return !raftfsm.IsOffsite(r) && (missing(share) || slices.ContainsFunc(v.MembersOf(share), missing))
 }

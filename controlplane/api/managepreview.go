@@ -33,6 +33,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
 		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(), Keep: extraspec.Keep(share, nil), Backup: raftfsm.IsBackup(share),
+		PoolKey:  extraspec.PoolEncryption(wanted.ExtraSpecs),
 		KeepCopy: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
 	}, req.GetMaxWait())
 	found := out.GetFinding()
@@ -46,6 +47,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 		Dataset: cmp.Or(req.GetNewCopy(), req.GetNamedCopy()), Create: req.GetNewCopy() != "", Secondary: true,
 		Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: found.GetInPlace(), Path: found.GetPath(),
 		Keep: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}), Backup: raftfsm.IsBackup(share),
+		PoolKey: extraspec.PoolEncryption(wanted.ExtraSpecs),
 	}
 	if there, _ := hostByRef(v, req.GetCopyHost()); there != nil && strings.HasPrefix(out.GetHost(), there.GetName()+"@") {
 		q.Path = "" // a local copy has its own
@@ -99,6 +101,7 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	question := &tarnv1.ManageQuestion{
 		Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: share.GetInPlace(), Path: share.GetPath(),
 		Tree: share.GetTree(), Backup: raftfsm.IsBackup(share),
+		PoolKey: extraspec.PoolEncryption(wanted.ExtraSpecs),
 	}
 	if raftfsm.IsLocalCopy(cmd.GetCreateReplica().GetReplica()) {
 		question.Path = ""

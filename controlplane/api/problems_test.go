@@ -84,6 +84,34 @@ func TestHiddenFilesAreAProblem(t *testing.T) {
 	}
 }
 
+func TestUnencryptedCopyIsAProblemUntilItIsAccepted(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	share, r := s.AddPromotableShare(s.Operator())
+	owner, _ := s.FSM.View().Replica(s.Fencing(share).GetOwnerReplicaId())
+	report := func(of *tarnv1.Replica, e tarnv1.ReplicaEncryption) {
+		s.Soft.Report(&tarnv1.ReportRequest{
+			HostId: of.GetHostId(), SessionId: e.String(), Sequence: 1, Replicas: []*tarnv1.ReplicaReport{{ReplicaId: of.GetId(), Encryption: e}},
+		}, time.Now().Add(aLongTest))
+	}
+	expect := func(want bool) {
+		t.Helper()
+		unencrypted := func(p *tarnv1.Problem) bool { return p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_COPY_UNENCRYPTED }
+		if all := s.problems(); slices.ContainsFunc(all, unencrypted) != want {
+			t.Errorf("want the problem: %v, got %v", want, all)
+		}
+	}
+	report(r, tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF)
+	expect(false)
+	report(owner, tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED)
+	expect(true)
+	accept := &tarnv1.SetMetadataRequest{Id: r.GetId(), Metadata: map[string]string{"unencrypted": "accepted"}}
+	if _, err := s.Operator().Replicas.SetReplicaMetadata(t.Context(), accept); err != nil {
+		t.Fatal(err)
+	}
+	expect(false)
+}
+
 func TestFailedFenceAndOutvotedFilesAreProblems(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)

@@ -193,7 +193,7 @@ func (r *recovering) begin(ctx context.Context, item *recovery.Item) error {
 func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *tarnv1.Share) error {
 	label := item.Label()
 	limited := label.GetSizeGib() > 0 && !extraspec.NoQuota(label.GetExtraSpecs())
-	kind, err := workflow.EnsureShareType(ctx, r.asCaller, workflow.TypeFor(item.IsBackup(), label.GetTree() != nil, limited, item.Root().GetEncrypted()))
+	kind, err := workflow.EnsureShareType(ctx, r.asCaller, workflow.TypeFor(item.IsBackup(), label.GetTree() != nil, limited, item.SendsRaw(item.Root())))
 	if err != nil {
 		return err
 	}
@@ -207,6 +207,9 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 	})
 	if label.GetTree() == nil || r.v.CommandVersion() < raftfsm.Version13 || !raftfsm.KeepsInstants(r.to) {
 		delete(own, extraspec.OneInstantKey)
+	}
+	if item.SendsRaw(item.Root()) || r.v.CommandVersion() < raftfsm.Version13 {
+		delete(own, extraspec.PoolEncryptionKey)
 	}
 	made, _, err := newShare(gate.From(ctx), &tarnv1.CreateShareRequest{Id: s.GetId(), Name: item.GetName(), Description: item.Origin(), SizeGib: s.GetSizeGib(), ShareProto: "NFS", ExtraSpecs: own}, kind)
 	if err != nil {
@@ -234,6 +237,9 @@ func (r *recovering) examine(ctx context.Context, item *recovery.Item) {
 		item.Obstacle, item.Waits = r.to.GetName()+" cannot tell whether "+item.GetDataset()+" is free: "+err.Error(), true
 	} else if why := answer.GetManage().GetObstacle(); why != "" {
 		item.Obstacle = fmt.Sprintf("%s: %s; `tarn recover %s --from %s --into DATASET` gives it another place", r.to.GetName(), why, item.Root().GetDataset(), r.from.GetName())
+	}
+	if answer.GetManage().GetUnencryptedBelow() != "" && !item.SendsRaw(item.Root()) {
+		item.LosesEncryption = true
 	}
 }
 

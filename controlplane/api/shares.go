@@ -413,7 +413,7 @@ func (c *core) tryPlaces(ctx context.Context, plan func(*raftfsm.View) (*raftv1.
 				return nil, err
 			}
 			begun := time.Now()
-			chosen, err = c.placer.place(wanted)
+			chosen, err = c.placeEncrypted(v, wanted)
 			c.Placed(time.Since(begun))
 			if err != nil {
 				return nil, err

@@ -16,9 +16,10 @@ import (
 // that gives the reason and the alternative.
 func fixedSpecs() map[string]string {
 	return map[string]string{
-		extraspec.EncryptionKey: "is decided when the dataset is made; make a new share of a type that has it so, and copy the files",
-		extraspec.BackupKey:     "is decided when the dataset is adopted; unmanage the copies and the share, and repeat `tarn replicate`",
-		extraspec.ServersKey:    "is decided when the share is made; make a new share of a type that has it so, and copy the files",
+		extraspec.EncryptionKey:     "is decided when the dataset is made; make a new share of a type that has it so, and copy the files",
+		extraspec.PoolEncryptionKey: "is decided when the share is made; make a new share of a type that has it so, and copy the files",
+		extraspec.BackupKey:         "is decided when the dataset is adopted; unmanage the copies and the share, and repeat `tarn replicate`",
+		extraspec.ServersKey:        "is decided when the share is made; make a new share of a type that has it so, and copy the files",
 	}
 }
 

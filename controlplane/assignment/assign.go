@@ -117,6 +117,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ReplicationType:  f.share.GetReplicationType(),
 		Established:      r.GetLaunchedAt() != nil,
 		Encrypted:        extraspec.Encrypted(f.share.GetExtraSpecs()),
+		PoolKey:          extraspec.PoolEncryption(f.share.GetExtraSpecs()),
 		Keep:             f.keep(r),
 		Recovering:       f.recoversAll(r),
 		KeepsEarlier:     r.GetKeepsEarlier(),

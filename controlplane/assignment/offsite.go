@@ -67,6 +67,7 @@ func (f *facts) keep(r *tarnv1.Replica) *tarnv1.KeepPolicy {
 // LabelledSpecs are the extra specs in a CopyLabel.
 var LabelledSpecs = []string{
 	extraspec.ReplicationTypeKey, extraspec.KeepKey, extraspec.RPOKey, extraspec.QuotaKey, extraspec.RevertKey, extraspec.OneInstantKey,
+	extraspec.PoolEncryptionKey,
 }
 
 // Label describes a share to its off-site host.

@@ -81,6 +81,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_PURGE_FAILED, warning, AnyAlert, "Divergent copy"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_NO_NFS_SERVER, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_NFS_PORT_CLOSED, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_COPY_UNENCRYPTED, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FILES_HIDDEN, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FENCE_DEGRADED, warning, "TarnFenceDegraded", "TarnFenceDegraded"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_CLOCKS_DIFFER, warning, AnyAlert, "TarnProblem"},

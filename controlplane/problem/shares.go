@@ -85,6 +85,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	t.checkDurability(s, r, report)
 	t.checkOutvoted(s, r, report)
 	t.checkHidden(s, r, report)
+	t.checkEncryption(s, r)
 	if host, _ := t.View.Host(r.GetHostId()); raftfsm.IsBackup(s) && !raftfsm.IsMember(s) && !raftfsm.KeepsBackups(host) {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn host list", code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED}
 		t.addProblem(f, "%s is not updated: the agent of its host is too old for backups. Upgrade tarn there; `tarn host list` shows the versions.", t.replicaText(s, r))

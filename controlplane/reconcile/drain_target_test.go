@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -47,6 +50,25 @@ func TestDrainWaitsForItsTarget(t *testing.T) {
 		if left := w.drainObstacles("b"); len(w.fsm.View().ReplicasOfShare("s")) != 2 || len(left) != 1 || !strings.Contains(left[0], "nowhere to go") {
 			t.Errorf("%s: the obstacles are %q, the replicas %v", name, left, w.fsm.View().ReplicasOfShare("s"))
 		}
+	}
+}
+
+func TestDrainWaitsForAnEncryptedPool(t *testing.T) {
+	w := copiedWorld(t)
+	encrypt := func(name string) {
+		h, _ := w.fsm.View().Host(name)
+		h = proto.CloneOf(h)
+		h.Pools[0].Capabilities = map[string]string{extraspec.EncryptsCapability: "true"}
+		w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
+	}
+	encrypt("a")
+	w.must(replacement("b", nil))
+	if w.run(2 * time.Minute); w.placement("s") != "A b" {
+		t.Errorf("beside plain pools the share is on %q", w.placement("s"))
+	}
+	encrypt("c")
+	if w.run(10 * time.Minute); w.placement("s") != "A c" {
+		t.Errorf("the share is on %q: %q", w.placement("s"), w.drainObstacles("b"))
 	}
 }
 

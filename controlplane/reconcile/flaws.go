@@ -131,7 +131,7 @@ func (s *shareFacts) reportedFlaws(rep *tarnv1.Replica) flaws {
 	needsKey := extraspec.Encrypted(s.GetExtraSpecs()) && !raftfsm.IsBackup(s.Share) && report.GetKeyState() != tarnv1.KeyState_KEY_STATE_AVAILABLE
 	missing, code := report.GetKeyState() == tarnv1.KeyState_KEY_STATE_MISSING, report.GetError().GetCode()
 	return flawUnreported.when(report == nil) | flawFailed.when(fatal(report)) | flawDamaged.when(Damaged(report)) |
-		flawNoKey.when(needsKey && missing) | flawKeyUnknown.when(needsKey && !missing) |
+		flawNoKey.when(missing && !raftfsm.IsBackup(s.Share)) | flawKeyUnknown.when(needsKey && !missing) |
 		flawNoExport.when(code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED) |
 		flawStorageHangs.when(code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE) |
 		flawProperties.when(len(report.GetDifferingProperties()) > 0) | flawAhead.when(s.rolledBack(rep))

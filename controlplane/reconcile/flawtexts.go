@@ -59,6 +59,8 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 	}
 	text, report := flawTexts[flaw], s.report(rep.GetId())
 	switch {
+	case flaw == flawNoKey && operator && report.GetEncryption() == tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED:
+		text.why, text.remedy = "its pool on host "+r.hostName(rep)+" is locked", "run `zfs load-key -r "+rep.GetPool()+"` there"
 	case flaw == flawNoKey && operator:
 		text.why = "the share is encrypted and its key is not on host " + r.hostName(rep) + ", or does not fit"
 		text.remedy = "copy the key file from the active replica's host to " + report.GetKeyFile() + "; the agent loads it by itself"

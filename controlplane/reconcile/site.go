@@ -11,6 +11,7 @@ import (
 
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -217,8 +218,11 @@ func (l *layout) request(w wish) *schedule.Request {
 		req.Existing = append(req.Existing, e)
 	}
 	req.SkipZone = func(zone string) bool { return !l.zoneStates()[zone] || w.freeZone && inZone(others, zone) }
+	encrypted := w.onlyHost == "" && (l.reliesOnPool(l.owner) || l.reliesOnPool(w.old))
 	req.Avoid = func(h *tarnv1.Host, pool, zone string) string {
 		switch {
+		case encrypted && !extraspec.PoolCan(h, pool, extraspec.EncryptsCapability):
+			return "the pool is not encrypted, or its agent is too old to tell"
 		case l.lost(&tarnv1.Replica{HostId: h.GetId(), Pool: pool}):
 			return "the host is silent, or has lost the pool"
 		case w.avoid != nil && w.avoid(h.GetId()):
@@ -234,6 +238,12 @@ func (l *layout) request(w wish) *schedule.Request {
 		return ""
 	}
 	return req
+}
+
+// reliesOnPool reports whether only its pool encrypts a replica, which may be nil.
+func (l *layout) reliesOnPool(rep *tarnv1.Replica) bool {
+	h, _ := l.view.Host(rep.GetHostId())
+	return extraspec.ReliesOnPool(l.share.Share, h, rep.GetPool())
 }
 
 // usedGiB returns the space that a replica takes, by its last report. That of a tree's root includes its members.

@@ -40,6 +40,24 @@ type memberName struct{ full, below string }
 // IsBackup reports whether its copies are those of a backup.
 func (item *Item) IsBackup() bool { return item.copies[0].GetRecorded() != nil }
 
+// SendsRaw reports whether one of its copies comes back with its key. A share that returns as itself gets the key of
+// its new pool in place of an inherited one.
+func (item *Item) SendsRaw(c *tarnv1.StoredCopy) bool {
+	return c.GetEncrypted() && (item.fresh || !c.GetInheritsKey())
+}
+
+// checkEncryption notes if the new pool would store an encrypted copy without encryption.
+func (item *Item) checkEncryption() {
+	to := item.plan.To
+	demanded := extraspec.PoolEncryption(item.Label().GetExtraSpecs()) && !item.fresh
+	if demanded && !extraspec.PoolCan(to, item.pool, extraspec.PoolEncryptionKey) {
+		item.Obstacle = "it needs a pool that is encrypted at its top, and OpenZFS 2.2.8, 2.3.3 or later; name one with --to HOST#POOL"
+		return
+	}
+	decrypted := slices.ContainsFunc(item.copies, func(c *tarnv1.StoredCopy) bool { return c.GetEncrypted() && !item.SendsRaw(c) })
+	item.LosesEncryption = decrypted && !extraspec.PoolCan(to, item.pool, extraspec.EncryptsCapability)
+}
+
 // IsNew reports whether the cluster has no record of its share.
 func (item *Item) IsNew() bool { return item.share == nil }
 
@@ -155,7 +173,7 @@ func (r *planner) found(item *Item, c *tarnv1.StoredCopy, newID func() string) *
 	if f.Dataset = item.GetDataset(); label.GetMemberName() != "" {
 		f.Dataset += "/" + label.GetMemberName()
 	}
-	if c.GetEncrypted() {
+	if item.SendsRaw(c) {
 		f.Share.ExtraSpecs = map[string]string{extraspec.EncryptionKey: "true"}
 	}
 	// A copy goes on while it is lent. Only an off-site host is sure to keep its present state until that is sent.

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -39,6 +40,9 @@ func (r *planner) defaultPool(c *tarnv1.StoredCopy, owner *tarnv1.Replica) strin
 	to.Pools = slices.DeleteFunc(to.Pools, func(p *tarnv1.Pool) bool {
 		return r.To == r.From && p.GetName() == poolOfCopy(c) || r.View.OnlyLocalCopies(to.GetId(), p.GetName()) && len(r.To.GetPools()) > 1
 	})
+	if c.GetInheritsKey() && extraspec.PoolCan(to, "", extraspec.EncryptsCapability) {
+		to.Pools = slices.DeleteFunc(to.Pools, func(p *tarnv1.Pool) bool { return !extraspec.PoolCan(r.To, p.GetName(), extraspec.EncryptsCapability) })
+	}
 	return cmp.Or(PoolFor(to, owner.GetPool()), poolOfCopy(c))
 }
 

@@ -179,6 +179,9 @@ func (r *planner) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*Item,
 			r.From.GetName(), c.GetName(), stamp(r.Request.GetAt()))
 	}
 	r.place(item, owner)
+	if item.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN || r.redirects(item) {
+		item.checkEncryption()
+	}
 	item.summarize(r.eachGoesOn(item))
 	return item, nil
 }

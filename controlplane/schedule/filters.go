@@ -54,7 +54,7 @@ func (inv *Inventory) newSearch(r *Request) *search {
 
 func (r *Request) matchedSpecs() []spec {
 	specs := make([]spec, 0, len(r.ExtraSpecs)+1)
-	for _, key := range []string{extraspec.EncryptionKey, extraspec.OneInstantKey} {
+	for _, key := range []string{extraspec.EncryptionKey, extraspec.PoolEncryptionKey, extraspec.OneInstantKey} {
 		if extraspec.Truth(r.ExtraSpecs[key]) {
 			specs = append(specs, spec{key: key, capability: key, want: "<is> true"})
 		}
@@ -207,6 +207,9 @@ func (s *search) capabilities(e *poolEntry) string {
 	if e.host.GetOffsite() && s.ReplicationType != tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE { // it serves no client
 		if able, _ := e.caps.value(extraspec.EncryptionKey); extraspec.Encrypted(s.ExtraSpecs) && !extraspec.Truth(able) {
 			return "its ZFS cannot receive encrypted datasets"
+		}
+		if able, _ := e.caps.value(extraspec.PoolEncryptionKey); extraspec.PoolEncryption(s.ExtraSpecs) && !extraspec.Truth(able) {
+			return "the share needs a pool that is encrypted at its top, and OpenZFS 2.2.8, 2.3.3 or later"
 		}
 		return s.backupRefusal(e.caps)
 	}

@@ -33,11 +33,47 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	if errors.Is(err, errOwnKey) {
 		return r.planWith(ctx, encryptedSuffix)
 	}
+	if errors.Is(err, errPoolKey) {
+		return r.planWith(ctx, poolKeySuffix)
+	}
 	return plan, err
 }
 
-// errOwnKey means that the dataset needs one of the encrypted types.
-var errOwnKey = errors.New("the dataset has a key of its own")
+// These errors mean that the dataset needs one of the encrypted types.
+var (
+	errOwnKey  = errors.New("the dataset has a key of its own")
+	errPoolKey = errors.New("the dataset inherits the key of its pool")
+)
+
+// checkKey returns nil if the dataset fits a type without encryption. A container does so unless both pools have keys
+// and its members need them.
+func (r *replication) checkKey(found *tarnv1.ManageFinding) error {
+	switch {
+	case found.GetKeyLocation() != "" || r.req.GetBackup() && found.GetEncrypted():
+		return errOwnKey
+	case !found.GetPoolKey(), found.GetContainer() && found.GetTree().GetFoundCount() > 0 && !found.GetTree().GetPoolKey():
+		return nil
+	}
+	source, _, _ := strings.Cut(r.req.GetDataset(), "/")
+	unfit := cmp.Or(r.checkPoolKey(r.from, source), r.checkPoolKey(r.to, r.pool))
+	if unfit != nil && found.GetContainer() {
+		return nil
+	}
+	return cmp.Or(unfit, errPoolKey)
+}
+
+// checkPoolKey refuses a pool that cannot have a replica with tarn:pool_encryption. Without a name, any pool will do.
+func (r *replication) checkPoolKey(h *tarnv1.Host, pool string) error {
+	if extraspec.PoolCan(h, pool, extraspec.PoolEncryptionKey) {
+		return nil
+	}
+	place, needs := strings.TrimSuffix(h.GetName()+"#"+pool, "#"), "a pool that is encrypted at its top, and tarn 0.8"
+	if extraspec.PoolCan(h, pool, extraspec.EncryptsCapability) {
+		needs = "OpenZFS 2.2.8, 2.3.3 or later, and a key at the top of its pool"
+	}
+	return refused(cause.Unsupported, "%s inherits the key of its pool, so %s needs %s", r.req.GetDataset(), place, needs).
+		next("--backup makes an encrypted copy on any pool, which is never promoted")
+}
 
 // planWith is plan for the default types whose names end in suffix.
 func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.ReplicatePlan, error) {
@@ -61,8 +97,8 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	}
 	r.findInto(ctx, ask)
 	plan.Preview, err = r.preview(ctx, ask)
-	if found := plan.GetPreview().GetFinding(); (found.GetKeyLocation() != "" || r.req.GetBackup() && found.GetEncrypted()) && r.req.GetShareType()+suffix == "" {
-		return nil, errOwnKey
+	if other := r.checkKey(plan.GetPreview().GetFinding()); other != nil && r.req.GetShareType()+suffix == "" {
+		return nil, other
 	}
 	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {
 		return nil, refused(cause.NeedsUpgrade, "a host or a control-plane node cannot replicate a tree yet").next("upgrade tarn on both hosts and all control-plane nodes")
@@ -101,7 +137,8 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 		}
 	}
 	r.req.Copy = cmp.Or(r.req.GetCopy(), plan.GetPreview().GetCopy().GetDataset(), NoCopy)
-	if err := r.choosePool(found); err != nil {
+	plan.PoolKey, plan.UnencryptedBelow = extraspec.PoolEncryption(t.GetExtraSpecs()), plan.GetPreview().GetCopy().GetUnencryptedBelow()
+	if err := r.choosePool(found, plan.GetPoolKey()); err != nil {
 		return nil, err
 	}
 	err = r.placeCopy(ctx, ask, plan)
@@ -163,6 +200,7 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 	} else if obstacle != "" {
 		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), obstacle).next("%s", r.otherPlace())
 	}
+	plan.UnencryptedBelow = p.GetCopy().GetUnencryptedBelow()
 	if p.GetCopy().GetContainer() { // the members' copies may exist
 		plan.Preview.Copy = &tarnv1.ManageFinding{ModifiedCount: p.GetCopy().GetModifiedCount()}
 	}
@@ -249,7 +287,7 @@ func violates(err error, field string) bool {
 // choosePool sets r.pool to the pool that was named or has the existing copy, else to the pool with the
 // source pool's name, else to the one with most free space. It fails if the host or the pool cannot
 // accept the copy.
-func (r *replication) choosePool(found *tarnv1.ManageFinding) error {
+func (r *replication) choosePool(found *tarnv1.ManageFinding, poolKey bool) error {
 	source, _, _ := strings.Cut(r.req.GetDataset(), "/")
 	to := r.to.GetName()
 	if there, _, _ := strings.Cut(r.req.GetInto(), "/"); there != "" {
@@ -265,9 +303,12 @@ func (r *replication) choosePool(found *tarnv1.ManageFinding) error {
 		}
 		r.pool = there
 	}
+	if err := r.checkPoolKey(r.to, r.pool); err != nil && poolKey {
+		return err
+	}
 	domain := poolOf(r.from, source).GetReplicationDomain()
 	fit := slices.DeleteFunc(slices.Clone(r.to.GetPools()), func(p *tarnv1.Pool) bool {
-		usable := slices.Contains([]string{"", "ONLINE", "DEGRADED"}, p.GetHealth())
+		usable := slices.Contains([]string{"", "ONLINE", "DEGRADED"}, p.GetHealth()) && (!poolKey || r.checkPoolKey(r.to, p.GetName()) == nil)
 		return !usable || p.GetReplicationDomain() != domain || r.pool != "" && p.GetName() != r.pool
 	})
 	switch {

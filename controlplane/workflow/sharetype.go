@@ -55,6 +55,9 @@ const (
 // encryptedSuffix follows those names for a dataset with a key of its own, and for any encrypted backup.
 const encryptedSuffix = "-encrypted"
 
+// poolKeySuffix follows them for a dataset that inherits the key of its pool.
+const poolKeySuffix = "-pool-key"
+
 // TypeFor returns the name of the one of those types that fits a share.
 func TypeFor(backup, tree, quota, encrypted bool) (name string) {
 	switch {
@@ -88,6 +91,10 @@ func typeSpecs(name string) map[string]string {
 	name, encrypted := strings.CutSuffix(name, encryptedSuffix)
 	if encrypted { // a clone cannot have a key of its own
 		specs[extraspec.EncryptionKey], specs[extraspec.FromSnapshotKey] = "on", "false"
+	}
+	name, poolKey := strings.CutSuffix(name, poolKeySuffix)
+	if poolKey {
+		specs[extraspec.PoolEncryptionKey] = "on"
 	}
 	if name != ReplicatedType {
 		specs[extraspec.QuotaKey] = "none"

@@ -21,25 +21,26 @@ const tarnScope = "tarn:"
 
 // Keys that tarn defines.
 const (
-	AddressKey      = "tarn:address"
-	AddressPoolKey  = "tarn:address_pool"
-	AutoFailoverKey = "tarn:auto_failover"
-	BackupKey       = "tarn:backup"     // also the capability of hosts that can keep backups
-	EncryptionKey   = "tarn:encryption" // also the capability of pools that support encrypted shares
-	FsidOnLossKey   = "tarn:fsid_on_loss"
-	GroupKey        = "tarn:group"
-	KeepKey         = "tarn:keep"
-	LockGraceKey    = "tarn:lock_grace"
-	ModeKey         = "tarn:mode"
-	OneInstantKey   = "tarn:one_instant" // also the capability of hosts that support it
-	OnIsolationKey  = "tarn:on_isolation"
-	OwnerKey        = "tarn:owner"
-	QuotaKey        = "tarn:quota"
-	RateLimitKey    = "tarn:rate_limit"
-	RepairAfterKey  = "tarn:repair_after"
-	ReplicasKey     = "tarn:replicas"
-	RPOKey          = "tarn:rpo"
-	SquashKey       = "tarn:squash"
+	AddressKey        = "tarn:address"
+	AddressPoolKey    = "tarn:address_pool"
+	AutoFailoverKey   = "tarn:auto_failover"
+	BackupKey         = "tarn:backup"     // also the capability of hosts that can keep backups
+	EncryptionKey     = "tarn:encryption" // also the capability of pools that support encrypted shares
+	FsidOnLossKey     = "tarn:fsid_on_loss"
+	GroupKey          = "tarn:group"
+	KeepKey           = "tarn:keep"
+	LockGraceKey      = "tarn:lock_grace"
+	ModeKey           = "tarn:mode"
+	OneInstantKey     = "tarn:one_instant" // also the capability of hosts that support it
+	OnIsolationKey    = "tarn:on_isolation"
+	OwnerKey          = "tarn:owner"
+	PoolEncryptionKey = "tarn:pool_encryption" // also the capability of pools that can have such shares
+	QuotaKey          = "tarn:quota"
+	RateLimitKey      = "tarn:rate_limit"
+	RepairAfterKey    = "tarn:repair_after"
+	ReplicasKey       = "tarn:replicas"
+	RPOKey            = "tarn:rpo"
+	SquashKey         = "tarn:squash"
 )
 
 // ClientKeys returns the keys that affect only the share's own NFS clients.

@@ -52,6 +52,7 @@ type Specs struct {
 	Owner, Group                      uint32        // of the root directory; default root
 	Mode                              uint32        // of the root directory
 	Encryption                        bool          // at rest and, as raw streams, between hosts
+	PoolEncryption                    bool          // at rest with the key of each pool, and inside TLS between hosts
 	AutoFailover                      time.Duration // largest loss of an automatic failover; 0 disables it
 	KeepFsidOnLoss                    bool          // keep clients' file handles valid after a loss
 	OneInstant                        bool          // a group fails over to a round that all members have
@@ -158,6 +159,7 @@ func (s *Specs) checkWritable(specs map[string]string, violate func(key, rule st
 		{ServersKey, "a share network", s.DriverHandlesShareServers},
 		{RevertKey, "revert", s.RevertToSnapshotSupport},
 		{EncryptionKey, "encryption", s.Encryption},
+		{PoolEncryptionKey, "encryption", s.PoolEncryption},
 		{KeepKey, "history", len(s.Keep.Rules) > 0},
 		{LockGraceKey, "a grace period for locks", specs[LockGraceKey] != ""},
 		{OnIsolationKey, "a service address without a lease", ServesInIsolation(specs, false)},
@@ -218,6 +220,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		KeepKey:            func(v string) (err error) { s.Keep, err = ParseKeep(v); return err },
 		BackupKey:          boolInto(&s.Backup),
 		EncryptionKey:      boolInto(&s.Encryption),
+		PoolEncryptionKey:  boolInto(&s.PoolEncryption),
 		OneInstantKey:      boolInto(&s.OneInstant),
 		SquashKey:          func(v string) (err error) { s.Squash, err = parseSquash(v); return err },
 		OwnerKey:           func(v string) (err error) { s.Owner, err = parseID(v); return err },

@@ -88,6 +88,7 @@ var suites = []suite{
 	servers("years", "TestYears"),
 	servers("writable", "TestWritablePowerCuts"),
 	servers("disk", "TestDiskAlone"),
+	servers("encryption", "TestEncryptedPools"),
 	servers("instant", "TestOneInstant"),
 	{name: "random", fresh: true, steps: []step{
 		{name: "properties", packages: seeded, short: true, env: "RAPID_CHECKS=500", flags: "-p 3 -parallel 4"},

@@ -45,6 +45,9 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
 	}
 	fmt.Fprintf(w, "  it goes on from the state of %s\n", localText(s.GetMoment()))
+	if s.GetLosesEncryption() {
+		fmt.Fprintln(w, "  it is stored UNENCRYPTED there, although its copy or its new parent is encrypted; a pool with a key at its top would encrypt it")
+	}
 	printNewerCopies(w, req, s)
 	printRows(w, s.GetRows())
 	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {

@@ -92,6 +92,9 @@ func keyText(o *tarnv1.ReplicaObservation) string {
 		}
 		return "on the host"
 	case tarnv1.KeyState_KEY_STATE_MISSING:
+		if o.GetKeyFile() == "" {
+			return "not loaded: run `zfs load-key` on its host"
+		}
 		return strings.TrimSpace("not on the host, or it does not fit: to promote, run `zfs load-key` there, or copy it there " + o.GetKeyFile())
 	}
 	return ""
@@ -146,6 +149,7 @@ func divergentText(r *tarnv1.Replica) string {
 }
 
 type replicaCreate struct {
+	command.YesFlag
 	waitFlags
 	Share            string   `arg:"" help:"Name, id, dataset or path of the share."`
 	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the replica; also --zone. By default the scheduler spreads replicas over zones." placeholder:"ZONE"`
@@ -169,6 +173,9 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	}
 	shareID, err := a.shareID(ctx, c.Share)
 	if err != nil {
+		return err
+	}
+	if err := a.confirmEncryption(ctx, shareID, c.OnlyHost, cmp.Or(c.Into, c.FromDataset), c.Yes || c.DryRun); err != nil {
 		return err
 	}
 	if c.findInto(ctx, a, shareID); c.DryRun {

@@ -143,6 +143,9 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 		if c.NoHistory || c.KeepCopy != "" || c.offsite {
 			fmt.Fprintln(a.stderr, "not copied: the states that --no-history or the copy's own policy leave out; `tarn history` shows the replicas of each state")
 		}
+		if err := a.confirmEncryption(ctx, answer.GetShare().GetId(), c.To, cmp.Or(c.Into, req.GetInto()), c.Yes || c.DryRun); err != nil {
+			return answer, err
+		}
 		return answer, c.confirmPolicy(ctx, a, answer.GetShare(), req.GetKeep())
 	}
 	if c.Backup {
@@ -150,6 +153,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	} else {
 		c.printPlan(a.stderr, req, answer.GetPlan())
 	}
+	printPoolKeyPlan(a.stderr, req, answer.GetPlan())
 	if c.printHistoryPlan(a.stderr, req, answer.GetPlan()); c.DryRun {
 		return answer, nil
 	}

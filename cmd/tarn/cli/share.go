@@ -96,6 +96,7 @@ func shareSizeText(s *tarnv1.Share) string {
 }
 
 type shareCreate struct {
+	command.YesFlag
 	waitFlags
 	clientSpecs
 	nameFlag
@@ -154,6 +155,9 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error {
 	req, err := c.request(ctx, a)
 	if err != nil {
+		return err
+	}
+	if err := a.confirmEncryptionOfClone(ctx, req, c.Yes); err != nil {
 		return err
 	}
 	s, err := api.Shares.CreateShare(ctx, req)

@@ -129,6 +129,65 @@ func (Squash) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{1}
 }
 
+// ReplicaEncryption says how a replica's dataset is stored.
+type ReplicaEncryption int32
+
+const (
+	// It has no dataset, or its agent is older.
+	ReplicaEncryption_REPLICA_ENCRYPTION_UNSPECIFIED ReplicaEncryption = 0
+	ReplicaEncryption_REPLICA_ENCRYPTION_OFF         ReplicaEncryption = 1
+	// It is a copy without encryption below an encrypted dataset.
+	ReplicaEncryption_REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED ReplicaEncryption = 2
+	// It inherits a key of its host, and its streams are not raw.
+	ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED ReplicaEncryption = 3
+	ReplicaEncryption_REPLICA_ENCRYPTION_RAW       ReplicaEncryption = 4
+)
+
+// Enum value maps for ReplicaEncryption.
+var (
+	ReplicaEncryption_name = map[int32]string{
+		0: "REPLICA_ENCRYPTION_UNSPECIFIED",
+		1: "REPLICA_ENCRYPTION_OFF",
+		2: "REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED",
+		3: "REPLICA_ENCRYPTION_INHERITED",
+		4: "REPLICA_ENCRYPTION_RAW",
+	}
+	ReplicaEncryption_value = map[string]int32{
+		"REPLICA_ENCRYPTION_UNSPECIFIED":         0,
+		"REPLICA_ENCRYPTION_OFF":                 1,
+		"REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED": 2,
+		"REPLICA_ENCRYPTION_INHERITED":           3,
+		"REPLICA_ENCRYPTION_RAW":                 4,
+	}
+)
+
+func (x ReplicaEncryption) Enum() *ReplicaEncryption {
+	p := new(ReplicaEncryption)
+	*p = x
+	return p
+}
+
+func (x ReplicaEncryption) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReplicaEncryption) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_agent_proto_enumTypes[2].Descriptor()
+}
+
+func (ReplicaEncryption) Type() protoreflect.EnumType {
+	return &file_tarn_v1_agent_proto_enumTypes[2]
+}
+
+func (x ReplicaEncryption) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReplicaEncryption.Descriptor instead.
+func (ReplicaEncryption) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{2}
+}
+
 type LeaveRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	HostId string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
@@ -773,7 +832,9 @@ type Assignment struct {
 	// leader then waits for the target's checked_op_id.
 	ReusesHead bool `protobuf:"varint,485,opt,name=reuses_head,json=reusesHead,proto3" json:"reuses_head,omitempty"`
 	// The group has tarn:one_instant. Its owner snapshots all members at once, and its copies report the newest common round.
-	OneInstant    bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	// The share has tarn:pool_encryption: its replicas inherit the keys of their pools, unless they have their own.
+	PoolKey       bool `protobuf:"varint,541,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1245,6 +1306,13 @@ func (x *Assignment) GetReusesHead() bool {
 func (x *Assignment) GetOneInstant() bool {
 	if x != nil {
 		return x.OneInstant
+	}
+	return false
+}
+
+func (x *Assignment) GetPoolKey() bool {
+	if x != nil {
+		return x.PoolKey
 	}
 	return false
 }
@@ -3343,7 +3411,9 @@ type ManageQuestion struct {
 	// Only answer whether the source of a backup may get a copy on an off-site host.
 	Offsite bool `protobuf:"varint,431,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	// The policy for ManageFinding.unsent_snapshots.
-	KeepCopy      *KeepPolicy `protobuf:"bytes,450,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
+	KeepCopy *KeepPolicy `protobuf:"bytes,450,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
+	// See Assignment.pool_key.
+	PoolKey       bool `protobuf:"varint,540,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3474,6 +3544,13 @@ func (x *ManageQuestion) GetKeepCopy() *KeepPolicy {
 		return x.KeepCopy
 	}
 	return nil
+}
+
+func (x *ManageQuestion) GetPoolKey() bool {
+	if x != nil {
+		return x.PoolKey
+	}
+	return false
 }
 
 // BaseQuestion asks from which incremental base this replica could update a copy that has the given
@@ -3823,7 +3900,8 @@ type ReplicaReport struct {
 	// The planned promotion for which this target has the final snapshot, no changes of its own, and the share's properties.
 	CheckedOpId string `protobuf:"bytes,491,opt,name=checked_op_id,json=checkedOpId,proto3" json:"checked_op_id,omitempty"`
 	// With Assignment.one_instant: the head and the lag are those of the newest round that the members on this pool share.
-	AtInstant     bool `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
+	AtInstant     bool              `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
+	Encryption    ReplicaEncryption `protobuf:"varint,541,opt,name=encryption,proto3,enum=tarn.v1.ReplicaEncryption" json:"encryption,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4199,6 +4277,13 @@ func (x *ReplicaReport) GetAtInstant() bool {
 		return x.AtInstant
 	}
 	return false
+}
+
+func (x *ReplicaReport) GetEncryption() ReplicaEncryption {
+	if x != nil {
+		return x.Encryption
+	}
+	return ReplicaEncryption_REPLICA_ENCRYPTION_UNSPECIFIED
 }
 
 // SnapshotList is a replica's part in the proof that a removal loses nothing.
@@ -5707,8 +5792,10 @@ type StoredCopy struct {
 	Stays           []*MemberStay          `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
 	DivergentReason DivergentReason        `protobuf:"varint,451,opt,name=divergent_reason,json=divergentReason,proto3,enum=tarn.v1.DivergentReason" json:"divergent_reason,omitempty"`
 	DivergentAt     *timestamppb.Timestamp `protobuf:"bytes,452,opt,name=divergent_at,json=divergentAt,proto3" json:"divergent_at,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// It is encrypted with a key that it inherits on its host.
+	InheritsKey   bool `protobuf:"varint,540,opt,name=inherits_key,json=inheritsKey,proto3" json:"inherits_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoredCopy) Reset() {
@@ -5921,6 +6008,13 @@ func (x *StoredCopy) GetDivergentAt() *timestamppb.Timestamp {
 		return x.DivergentAt
 	}
 	return nil
+}
+
+func (x *StoredCopy) GetInheritsKey() bool {
+	if x != nil {
+		return x.InheritsKey
+	}
+	return false
 }
 
 // PledgeTerms are Fencing.pledging as the owner needs it.
@@ -6179,7 +6273,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\x95\x13\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xb1\x13\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -6257,7 +6351,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vreuses_head\x18\xe5\x03 \x01(\bR\n" +
 	"reusesHead\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
-	"oneInstant\"e\n" +
+	"oneInstant\x12\x1a\n" +
+	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\"e\n" +
 	"\vInheritance\x12/\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04upTo\x12%\n" +
 	"\x06copies\x18\x02 \x03(\v2\r.tarn.v1.PeerR\x06copies\"c\n" +
@@ -6437,7 +6532,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x10ContainersAnswer\x12\x18\n" +
 	"\aunbound\x18\x01 \x03(\tR\aunbound\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xbe\x03\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xda\x03\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
@@ -6452,7 +6547,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04keep\x18\xde\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12\x17\n" +
 	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12\x19\n" +
 	"\aoffsite\x18\xaf\x03 \x01(\bR\aoffsite\x121\n" +
-	"\tkeep_copy\x18\xc2\x03 \x01(\v2\x13.tarn.v1.KeepPolicyR\bkeepCopy\"A\n" +
+	"\tkeep_copy\x18\xc2\x03 \x01(\v2\x13.tarn.v1.KeepPolicyR\bkeepCopy\x12\x1a\n" +
+	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -6473,7 +6569,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x9a\x10\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xd7\x10\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -6532,7 +6628,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\x12#\n" +
 	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\x12\x1e\n" +
 	"\n" +
-	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\"\xc4\x03\n" +
+	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\x12;\n" +
+	"\n" +
+	"encryption\x18\x9d\x04 \x01(\x0e2\x1a.tarn.v1.ReplicaEncryptionR\n" +
+	"encryption\"\xc4\x03\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
@@ -6663,7 +6762,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"consistent\"^\n" +
 	"\fCopiesAnswer\x12+\n" +
 	"\x06copies\x18\x01 \x03(\v2\x13.tarn.v1.StoredCopyR\x06copies\x12!\n" +
-	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\x8d\b\n" +
+	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xb1\b\n" +
 	"\n" +
 	"StoredCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
@@ -6694,7 +6793,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0eformer_dataset\x18\xba\x03 \x01(\tR\rformerDataset\x12*\n" +
 	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12D\n" +
 	"\x10divergent_reason\x18\xc3\x03 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x0fdivergentReason\x12>\n" +
-	"\fdivergent_at\x18\xc4\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vdivergentAt\"\x8e\x01\n" +
+	"\fdivergent_at\x18\xc4\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vdivergentAt\x12\"\n" +
+	"\finherits_key\x18\x9c\x04 \x01(\bR\vinheritsKey\"\x8e\x01\n" +
 	"\vPledgeTerms\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
@@ -6722,7 +6822,13 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
 	"\vSQUASH_ROOT\x10\x02\x12\x0e\n" +
 	"\n" +
-	"SQUASH_ALL\x10\x032\xd3\x02\n" +
+	"SQUASH_ALL\x10\x03*\xbd\x01\n" +
+	"\x11ReplicaEncryption\x12\"\n" +
+	"\x1eREPLICA_ENCRYPTION_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16REPLICA_ENCRYPTION_OFF\x10\x01\x12*\n" +
+	"&REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED\x10\x02\x12 \n" +
+	"\x1cREPLICA_ENCRYPTION_INHERITED\x10\x03\x12\x1a\n" +
+	"\x16REPLICA_ENCRYPTION_RAW\x10\x042\xd3\x02\n" +
 	"\fAgentService\x12?\n" +
 	"\bRegister\x12\x18.tarn.v1.RegisterRequest\x1a\x19.tarn.v1.RegisterResponse\x12H\n" +
 	"\vAssignments\x12\x1b.tarn.v1.AssignmentsRequest\x1a\x1c.tarn.v1.AssignmentsResponse\x129\n" +
@@ -6743,277 +6849,279 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_agent_proto_rawDescData
 }
 
-var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
 	(Squash)(0),                   // 1: tarn.v1.Squash
-	(*LeaveRequest)(nil),          // 2: tarn.v1.LeaveRequest
-	(*LeaveResponse)(nil),         // 3: tarn.v1.LeaveResponse
-	(*EndingShare)(nil),           // 4: tarn.v1.EndingShare
-	(*RegisterRequest)(nil),       // 5: tarn.v1.RegisterRequest
-	(*RegisterResponse)(nil),      // 6: tarn.v1.RegisterResponse
-	(*Revocations)(nil),           // 7: tarn.v1.Revocations
-	(*AssignmentsRequest)(nil),    // 8: tarn.v1.AssignmentsRequest
-	(*AssignmentsResponse)(nil),   // 9: tarn.v1.AssignmentsResponse
-	(*Assignment)(nil),            // 10: tarn.v1.Assignment
-	(*Inheritance)(nil),           // 11: tarn.v1.Inheritance
-	(*RootDirectory)(nil),         // 12: tarn.v1.RootDirectory
-	(*Source)(nil),                // 13: tarn.v1.Source
-	(*Peer)(nil),                  // 14: tarn.v1.Peer
-	(*CloneSource)(nil),           // 15: tarn.v1.CloneSource
-	(*WantedSnapshot)(nil),        // 16: tarn.v1.WantedSnapshot
-	(*Exports)(nil),               // 17: tarn.v1.Exports
-	(*ExportRule)(nil),            // 18: tarn.v1.ExportRule
-	(*ReplicationOptions)(nil),    // 19: tarn.v1.ReplicationOptions
-	(*ReportRequest)(nil),         // 20: tarn.v1.ReportRequest
-	(*FenceFailure)(nil),          // 21: tarn.v1.FenceFailure
-	(*ReportResponse)(nil),        // 22: tarn.v1.ReportResponse
-	(*Inquiry)(nil),               // 23: tarn.v1.Inquiry
-	(*InquiryAnswer)(nil),         // 24: tarn.v1.InquiryAnswer
-	(*RetentionQuestion)(nil),     // 25: tarn.v1.RetentionQuestion
-	(*HistoryQuestion)(nil),       // 26: tarn.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),         // 27: tarn.v1.HistoryAnswer
-	(*SnapshotsQuestion)(nil),     // 28: tarn.v1.SnapshotsQuestion
-	(*SnapshotsAnswer)(nil),       // 29: tarn.v1.SnapshotsAnswer
-	(*ContainersQuestion)(nil),    // 30: tarn.v1.ContainersQuestion
-	(*ContainersAnswer)(nil),      // 31: tarn.v1.ContainersAnswer
-	(*DivergentQuestion)(nil),     // 32: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 33: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 34: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 35: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 36: tarn.v1.PoolReport
-	(*SpaceShortage)(nil),         // 37: tarn.v1.SpaceShortage
-	(*ReplicaReport)(nil),         // 38: tarn.v1.ReplicaReport
-	(*SnapshotList)(nil),          // 39: tarn.v1.SnapshotList
-	(*ListedSnapshot)(nil),        // 40: tarn.v1.ListedSnapshot
-	(*MirrorReport)(nil),          // 41: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 42: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 43: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 44: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 45: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 46: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 47: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 48: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 49: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 50: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 51: tarn.v1.Endpoint
-	(*Connections)(nil),           // 52: tarn.v1.Connections
-	(*Place)(nil),                 // 53: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 54: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 55: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 56: tarn.v1.StoredCopy
-	(*PledgeTerms)(nil),           // 57: tarn.v1.PledgeTerms
-	(*PledgeOrder)(nil),           // 58: tarn.v1.PledgeOrder
-	(*PledgeReport)(nil),          // 59: tarn.v1.PledgeReport
-	nil,                           // 60: tarn.v1.SnapshotsAnswer.ListsEntry
-	nil,                           // 61: tarn.v1.SnapshotList.AwaitedEntry
-	(*Host)(nil),                  // 62: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 63: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 64: tarn.v1.PurgeOrder
-	(Role)(0),                     // 65: tarn.v1.Role
-	(*LineageEntry)(nil),          // 66: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 67: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 68: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 69: tarn.v1.Mirror
-	(*Tree)(nil),                  // 70: tarn.v1.Tree
-	(*Offsite)(nil),               // 71: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 72: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 73: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 74: tarn.v1.MemberStay
-	(*RemovalCheck)(nil),          // 75: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 76: tarn.v1.Pin
-	(AccessLevel)(0),              // 77: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 78: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 79: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 80: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 81: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 82: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 83: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),           // 84: tarn.v1.DiskTrouble
-	(*GossipOrders)(nil),          // 85: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 86: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 87: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 88: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 89: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 90: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 91: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 92: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 93: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 94: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 95: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 96: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 97: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 98: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 99: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 100: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 101: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 102: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 103: tarn.v1.StateList
+	(ReplicaEncryption)(0),        // 2: tarn.v1.ReplicaEncryption
+	(*LeaveRequest)(nil),          // 3: tarn.v1.LeaveRequest
+	(*LeaveResponse)(nil),         // 4: tarn.v1.LeaveResponse
+	(*EndingShare)(nil),           // 5: tarn.v1.EndingShare
+	(*RegisterRequest)(nil),       // 6: tarn.v1.RegisterRequest
+	(*RegisterResponse)(nil),      // 7: tarn.v1.RegisterResponse
+	(*Revocations)(nil),           // 8: tarn.v1.Revocations
+	(*AssignmentsRequest)(nil),    // 9: tarn.v1.AssignmentsRequest
+	(*AssignmentsResponse)(nil),   // 10: tarn.v1.AssignmentsResponse
+	(*Assignment)(nil),            // 11: tarn.v1.Assignment
+	(*Inheritance)(nil),           // 12: tarn.v1.Inheritance
+	(*RootDirectory)(nil),         // 13: tarn.v1.RootDirectory
+	(*Source)(nil),                // 14: tarn.v1.Source
+	(*Peer)(nil),                  // 15: tarn.v1.Peer
+	(*CloneSource)(nil),           // 16: tarn.v1.CloneSource
+	(*WantedSnapshot)(nil),        // 17: tarn.v1.WantedSnapshot
+	(*Exports)(nil),               // 18: tarn.v1.Exports
+	(*ExportRule)(nil),            // 19: tarn.v1.ExportRule
+	(*ReplicationOptions)(nil),    // 20: tarn.v1.ReplicationOptions
+	(*ReportRequest)(nil),         // 21: tarn.v1.ReportRequest
+	(*FenceFailure)(nil),          // 22: tarn.v1.FenceFailure
+	(*ReportResponse)(nil),        // 23: tarn.v1.ReportResponse
+	(*Inquiry)(nil),               // 24: tarn.v1.Inquiry
+	(*InquiryAnswer)(nil),         // 25: tarn.v1.InquiryAnswer
+	(*RetentionQuestion)(nil),     // 26: tarn.v1.RetentionQuestion
+	(*HistoryQuestion)(nil),       // 27: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 28: tarn.v1.HistoryAnswer
+	(*SnapshotsQuestion)(nil),     // 29: tarn.v1.SnapshotsQuestion
+	(*SnapshotsAnswer)(nil),       // 30: tarn.v1.SnapshotsAnswer
+	(*ContainersQuestion)(nil),    // 31: tarn.v1.ContainersQuestion
+	(*ContainersAnswer)(nil),      // 32: tarn.v1.ContainersAnswer
+	(*DivergentQuestion)(nil),     // 33: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 34: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 35: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 36: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 37: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 38: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 39: tarn.v1.ReplicaReport
+	(*SnapshotList)(nil),          // 40: tarn.v1.SnapshotList
+	(*ListedSnapshot)(nil),        // 41: tarn.v1.ListedSnapshot
+	(*MirrorReport)(nil),          // 42: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 43: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 44: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 45: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 46: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 47: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 48: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 49: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 50: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 51: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 52: tarn.v1.Endpoint
+	(*Connections)(nil),           // 53: tarn.v1.Connections
+	(*Place)(nil),                 // 54: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 55: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 56: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 57: tarn.v1.StoredCopy
+	(*PledgeTerms)(nil),           // 58: tarn.v1.PledgeTerms
+	(*PledgeOrder)(nil),           // 59: tarn.v1.PledgeOrder
+	(*PledgeReport)(nil),          // 60: tarn.v1.PledgeReport
+	nil,                           // 61: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 62: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 63: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 64: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 65: tarn.v1.PurgeOrder
+	(Role)(0),                     // 66: tarn.v1.Role
+	(*LineageEntry)(nil),          // 67: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 68: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 69: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 70: tarn.v1.Mirror
+	(*Tree)(nil),                  // 71: tarn.v1.Tree
+	(*Offsite)(nil),               // 72: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 73: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 74: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 75: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 76: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 77: tarn.v1.Pin
+	(AccessLevel)(0),              // 78: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 79: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 80: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 81: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 82: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 83: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 84: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),           // 85: tarn.v1.DiskTrouble
+	(*GossipOrders)(nil),          // 86: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 87: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 88: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 89: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 90: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 91: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 92: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 93: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 94: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 95: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 96: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 97: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 98: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 99: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 100: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 101: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 102: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 103: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 104: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	4,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	62,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	62,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
-	7,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	63,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
-	10,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	64,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	65,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
-	13,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
-	14,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
-	16,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
-	16,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
-	17,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	63,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	63,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
-	19,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	66,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
-	15,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	67,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	68,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
-	12,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	69,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	70,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	71,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	72,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	73,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
+	63,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	63,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	8,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
+	64,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	11,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
+	65,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	66,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	14,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
+	15,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
+	17,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
+	17,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
+	18,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
+	64,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	64,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	20,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
+	67,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	16,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
+	68,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	69,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	13,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
+	70,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	71,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	72,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	73,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	74,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	74,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	75,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
-	76,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
-	11,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
-	58,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
-	72,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
-	14,  // 33: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	68,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	72,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	13,  // 36: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	18,  // 37: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	75,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	76,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	77,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	12,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
+	59,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
+	73,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	15,  // 33: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
+	69,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	73,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	14,  // 36: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	19,  // 37: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
 	1,   // 38: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	51,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	51,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	77,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	38,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	36,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	78,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	24,  // 45: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	79,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	80,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	35,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	81,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	72,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	72,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	52,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	82,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	83,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	21,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	84,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	72,  // 57: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	23,  // 58: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	85,  // 59: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	7,   // 60: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	52,  // 61: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	72,  // 62: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	63,  // 63: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	25,  // 64: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	32,  // 65: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	33,  // 66: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	34,  // 67: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	26,  // 68: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	54,  // 69: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	86,  // 70: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	28,  // 71: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	30,  // 72: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	87,  // 73: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	88,  // 74: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	89,  // 75: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	90,  // 76: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	27,  // 77: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	55,  // 78: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	91,  // 79: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	29,  // 80: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	31,  // 81: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	68,  // 82: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	72,  // 83: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	72,  // 84: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	92,  // 85: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	60,  // 86: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	70,  // 87: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	68,  // 88: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	68,  // 89: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	37,  // 90: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	93,  // 91: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	65,  // 92: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	72,  // 93: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	63,  // 94: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	94,  // 95: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	45,  // 96: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	95,  // 97: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	46,  // 98: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	96,  // 99: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	47,  // 100: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	47,  // 101: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	79,  // 102: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	97,  // 103: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	44,  // 104: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	98,  // 105: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	43,  // 106: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	41,  // 107: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	53,  // 108: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	99,  // 109: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	39,  // 110: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	59,  // 111: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	40,  // 112: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	61,  // 113: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	42,  // 114: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	63,  // 115: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	72,  // 116: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	72,  // 117: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	72,  // 118: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	72,  // 119: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	72,  // 120: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	49,  // 121: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	57,  // 122: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	49,  // 123: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	49,  // 124: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	63,  // 125: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	63,  // 126: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	63,  // 127: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	72,  // 128: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	56,  // 129: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	73,  // 130: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	72,  // 131: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	100, // 132: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	72,  // 133: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	72,  // 134: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	100, // 135: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	101, // 136: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	72,  // 137: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	72,  // 138: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	74,  // 139: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	102, // 140: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	72,  // 141: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	13,  // 142: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	63,  // 143: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	63,  // 144: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	39,  // 145: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	103, // 146: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	5,   // 147: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	8,   // 148: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	20,  // 149: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	48,  // 150: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,   // 151: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	6,   // 152: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	9,   // 153: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	22,  // 154: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	50,  // 155: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	3,   // 156: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	152, // [152:157] is the sub-list for method output_type
-	147, // [147:152] is the sub-list for method input_type
-	147, // [147:147] is the sub-list for extension type_name
-	147, // [147:147] is the sub-list for extension extendee
-	0,   // [0:147] is the sub-list for field type_name
+	52,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	52,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	78,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	39,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	37,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	79,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	25,  // 45: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	80,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	81,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	36,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	82,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	73,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	73,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	53,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	83,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	84,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	22,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
+	85,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	73,  // 57: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	24,  // 58: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	86,  // 59: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	8,   // 60: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	53,  // 61: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	73,  // 62: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	64,  // 63: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	26,  // 64: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	33,  // 65: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	34,  // 66: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	35,  // 67: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	27,  // 68: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	55,  // 69: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	87,  // 70: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	29,  // 71: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	31,  // 72: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	88,  // 73: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	89,  // 74: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	90,  // 75: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	91,  // 76: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	28,  // 77: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	56,  // 78: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	92,  // 79: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	30,  // 80: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	32,  // 81: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	69,  // 82: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	73,  // 83: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	73,  // 84: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	93,  // 85: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	61,  // 86: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	71,  // 87: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	69,  // 88: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	69,  // 89: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	38,  // 90: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	94,  // 91: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	66,  // 92: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	73,  // 93: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	64,  // 94: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	95,  // 95: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	46,  // 96: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	96,  // 97: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	47,  // 98: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	97,  // 99: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	48,  // 100: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	48,  // 101: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	80,  // 102: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	98,  // 103: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	45,  // 104: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	99,  // 105: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	44,  // 106: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	42,  // 107: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	54,  // 108: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	100, // 109: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	40,  // 110: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	60,  // 111: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	2,   // 112: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	41,  // 113: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	62,  // 114: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	43,  // 115: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	64,  // 116: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	73,  // 117: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	73,  // 118: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	73,  // 119: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	73,  // 120: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	73,  // 121: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 122: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	58,  // 123: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	50,  // 124: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	50,  // 125: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	64,  // 126: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	64,  // 127: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	64,  // 128: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	73,  // 129: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	57,  // 130: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	74,  // 131: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	73,  // 132: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	101, // 133: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	73,  // 134: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	73,  // 135: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	101, // 136: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	102, // 137: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	73,  // 138: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	73,  // 139: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	75,  // 140: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	103, // 141: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	73,  // 142: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	14,  // 143: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	64,  // 144: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	64,  // 145: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	40,  // 146: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	104, // 147: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	6,   // 148: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	9,   // 149: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	21,  // 150: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	49,  // 151: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	3,   // 152: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	7,   // 153: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	10,  // 154: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	23,  // 155: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	51,  // 156: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	4,   // 157: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	153, // [153:158] is the sub-list for method output_type
+	148, // [148:153] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7053,7 +7161,7 @@ func file_tarn_v1_agent_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,

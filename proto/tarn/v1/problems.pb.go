@@ -229,6 +229,8 @@ const (
 	ProblemKind_PROBLEM_KIND_NFS_PORT_CLOSED ProblemKind = 57
 	// The mount of a member of a tree hides files in the dataset above it.
 	ProblemKind_PROBLEM_KIND_FILES_HIDDEN ProblemKind = 58
+	// A copy is not encrypted, although its source or its place is.
+	ProblemKind_PROBLEM_KIND_COPY_UNENCRYPTED ProblemKind = 59
 )
 
 // Enum value maps for ProblemKind.
@@ -293,6 +295,7 @@ var (
 		56: "PROBLEM_KIND_KEYSTONE_UNREACHABLE",
 		57: "PROBLEM_KIND_NFS_PORT_CLOSED",
 		58: "PROBLEM_KIND_FILES_HIDDEN",
+		59: "PROBLEM_KIND_COPY_UNENCRYPTED",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":          0,
@@ -354,6 +357,7 @@ var (
 		"PROBLEM_KIND_KEYSTONE_UNREACHABLE": 56,
 		"PROBLEM_KIND_NFS_PORT_CLOSED":      57,
 		"PROBLEM_KIND_FILES_HIDDEN":         58,
+		"PROBLEM_KIND_COPY_UNENCRYPTED":     59,
 	}
 )
 
@@ -663,7 +667,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xfb\x0e\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\x9e\x0f\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -724,7 +728,8 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x1dPROBLEM_KIND_SYSTEM_DISK_FULL\x107\x12%\n" +
 	"!PROBLEM_KIND_KEYSTONE_UNREACHABLE\x108\x12 \n" +
 	"\x1cPROBLEM_KIND_NFS_PORT_CLOSED\x109\x12\x1d\n" +
-	"\x19PROBLEM_KIND_FILES_HIDDEN\x10:B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x19PROBLEM_KIND_FILES_HIDDEN\x10:\x12!\n" +
+	"\x1dPROBLEM_KIND_COPY_UNENCRYPTED\x10;B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

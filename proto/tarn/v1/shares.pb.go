@@ -1720,8 +1720,12 @@ type ReplicatePlan struct {
 	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	// The source snapshots the members one after the other, as zfs-fuse does.
 	SnapshotsOneByOne bool `protobuf:"varint,541,opt,name=snapshots_one_by_one,json=snapshotsOneByOne,proto3" json:"snapshots_one_by_one,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The share gets tarn:pool_encryption.
+	PoolKey bool `protobuf:"varint,542,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
+	// See ManageFinding.unencrypted_below.
+	UnencryptedBelow string `protobuf:"bytes,543,opt,name=unencrypted_below,json=unencryptedBelow,proto3" json:"unencrypted_below,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ReplicatePlan) Reset() {
@@ -1794,6 +1798,20 @@ func (x *ReplicatePlan) GetSnapshotsOneByOne() bool {
 		return x.SnapshotsOneByOne
 	}
 	return false
+}
+
+func (x *ReplicatePlan) GetPoolKey() bool {
+	if x != nil {
+		return x.PoolKey
+	}
+	return false
+}
+
+func (x *ReplicatePlan) GetUnencryptedBelow() string {
+	if x != nil {
+		return x.UnencryptedBelow
+	}
+	return ""
 }
 
 type UnmanageShareRequest struct {
@@ -3842,9 +3860,11 @@ type RecoveredShare struct {
 	// The copy of a group has no moment that all members share, so each goes on from its newest state.
 	NoCommonMoment bool `protobuf:"varint,470,opt,name=no_common_moment,json=noCommonMoment,proto3" json:"no_common_moment,omitempty"`
 	// Only in a dry run without a time: the other copies that have later states, or that may have some.
-	NewerCopies   []*NewerCopy `protobuf:"bytes,540,rep,name=newer_copies,json=newerCopies,proto3" json:"newer_copies,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NewerCopies []*NewerCopy `protobuf:"bytes,540,rep,name=newer_copies,json=newerCopies,proto3" json:"newer_copies,omitempty"`
+	// It comes back unencrypted, although its copy or a dataset above its new place is encrypted.
+	LosesEncryption bool `protobuf:"varint,541,opt,name=loses_encryption,json=losesEncryption,proto3" json:"loses_encryption,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RecoveredShare) Reset() {
@@ -4008,6 +4028,13 @@ func (x *RecoveredShare) GetNewerCopies() []*NewerCopy {
 		return x.NewerCopies
 	}
 	return nil
+}
+
+func (x *RecoveredShare) GetLosesEncryption() bool {
+	if x != nil {
+		return x.LosesEncryption
+	}
+	return false
 }
 
 // NewerCopy is a copy that a recovery does not use.
@@ -8038,7 +8065,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
 	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
 	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
-	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"\xe4\x01\n" +
+	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"\xae\x02\n" +
 	"\rReplicatePlan\x12\x1d\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
@@ -8047,7 +8074,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bno_quota\x18\x90\x03 \x01(\bR\anoQuota\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x120\n" +
-	"\x14snapshots_one_by_one\x18\x9d\x04 \x01(\bR\x11snapshotsOneByOne\"B\n" +
+	"\x14snapshots_one_by_one\x18\x9d\x04 \x01(\bR\x11snapshotsOneByOne\x12\x1a\n" +
+	"\bpool_key\x18\x9e\x04 \x01(\bR\apoolKey\x12,\n" +
+	"\x11unencrypted_below\x18\x9f\x04 \x01(\tR\x10unencryptedBelow\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +
@@ -8233,7 +8262,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
-	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\x8e\x06\n" +
+	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xba\x06\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -8255,7 +8284,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x12.\n" +
 	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x12)\n" +
 	"\x10no_common_moment\x18\xd6\x03 \x01(\bR\x0enoCommonMoment\x126\n" +
-	"\fnewer_copies\x18\x9c\x04 \x03(\v2\x12.tarn.v1.NewerCopyR\vnewerCopies\x1aU\n" +
+	"\fnewer_copies\x18\x9c\x04 \x03(\v2\x12.tarn.v1.NewerCopyR\vnewerCopies\x12*\n" +
+	"\x10loses_encryption\x18\x9d\x04 \x01(\bR\x0flosesEncryption\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xa1\x01\n" +

@@ -6836,8 +6836,12 @@ type ManageFinding struct {
 	UnsentSnapshots int32 `protobuf:"varint,451,opt,name=unsent_snapshots,json=unsentSnapshots,proto3" json:"unsent_snapshots,omitempty"`
 	// The share that has this dataset as a replica already.
 	TakenByShareId string `protobuf:"bytes,480,opt,name=taken_by_share_id,json=takenByShareId,proto3" json:"taken_by_share_id,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The dataset inherits the key of its pool.
+	PoolKey bool `protobuf:"varint,540,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
+	// The encrypted dataset below which the copy would be stored without encryption.
+	UnencryptedBelow string `protobuf:"bytes,541,opt,name=unencrypted_below,json=unencryptedBelow,proto3" json:"unencrypted_below,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
@@ -7083,6 +7087,20 @@ func (x *ManageFinding) GetUnsentSnapshots() int32 {
 func (x *ManageFinding) GetTakenByShareId() string {
 	if x != nil {
 		return x.TakenByShareId
+	}
+	return ""
+}
+
+func (x *ManageFinding) GetPoolKey() bool {
+	if x != nil {
+		return x.PoolKey
+	}
+	return false
+}
+
+func (x *ManageFinding) GetUnencryptedBelow() string {
+	if x != nil {
+		return x.UnencryptedBelow
 	}
 	return ""
 }
@@ -10611,7 +10629,9 @@ type TreeSurvey struct {
 	// The number of all those.
 	LeftOutCount int32 `protobuf:"varint,441,opt,name=left_out_count,json=leftOutCount,proto3" json:"left_out_count,omitempty"`
 	// Sentences that name a file which the mount of a member hides, and say how to reach it.
-	HiddenFiles   string `protobuf:"bytes,500,opt,name=hidden_files,json=hiddenFiles,proto3" json:"hidden_files,omitempty"`
+	HiddenFiles string `protobuf:"bytes,500,opt,name=hidden_files,json=hiddenFiles,proto3" json:"hidden_files,omitempty"`
+	// Some of the datasets that are no members inherit the key of their pool.
+	PoolKey       bool `protobuf:"varint,540,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10749,6 +10769,13 @@ func (x *TreeSurvey) GetHiddenFiles() string {
 		return x.HiddenFiles
 	}
 	return ""
+}
+
+func (x *TreeSurvey) GetPoolKey() bool {
+	if x != nil {
+		return x.PoolKey
+	}
+	return false
 }
 
 // LeftOutDataset is a dataset of a tree that its copies do not get, with all below it.
@@ -12624,7 +12651,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xec\b\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xb6\t\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -12662,7 +12689,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fvolume_count\x18\xb0\x03 \x01(\x05R\vvolumeCount\x12\"\n" +
 	"\fmember_guids\x18\xc2\x03 \x03(\x06R\vmemberGuids\x12*\n" +
 	"\x10unsent_snapshots\x18\xc3\x03 \x01(\x05R\x0funsentSnapshots\x12*\n" +
-	"\x11taken_by_share_id\x18\xe0\x03 \x01(\tR\x0etakenByShareIdB\x15\n" +
+	"\x11taken_by_share_id\x18\xe0\x03 \x01(\tR\x0etakenByShareId\x12\x1a\n" +
+	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\x12,\n" +
+	"\x11unencrypted_below\x18\x9d\x04 \x01(\tR\x10unencryptedBelowB\x15\n" +
 	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -13056,7 +13085,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x05\n" +
 	"\n" +
 	"TreeSurvey\x12*\n" +
 	"\x05found\x18\x01 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12:\n" +
@@ -13080,7 +13109,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"fitsBackup\x123\n" +
 	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x12%\n" +
 	"\x0eleft_out_count\x18\xb9\x03 \x01(\x05R\fleftOutCount\x12\"\n" +
-	"\fhidden_files\x18\xf4\x03 \x01(\tR\vhiddenFiles\x1a:\n" +
+	"\fhidden_files\x18\xf4\x03 \x01(\tR\vhiddenFiles\x12\x1a\n" +
+	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x01\n" +

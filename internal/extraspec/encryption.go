@@ -1,0 +1,25 @@
+package extraspec
+
+import (
+	"slices"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// EncryptsCapability is the capability of a pool that encrypts the streams which it receives.
+const EncryptsCapability = "tarn:encrypts"
+
+// PoolEncryption reports whether the specs ask that each replica is encrypted with the key of its pool.
+func PoolEncryption(specs map[string]string) bool { return Truth(specs[PoolEncryptionKey]) }
+
+// PoolCan reports whether a pool of a host has a capability. Without a name, any pool will do.
+func PoolCan(h *tarnv1.Host, pool, capability string) bool {
+	return slices.ContainsFunc(h.GetPools(), func(p *tarnv1.Pool) bool {
+		return (pool == "" || p.GetName() == pool) && p.GetCapabilities()[capability] == "true"
+	})
+}
+
+// ReliesOnPool reports whether only its pool encrypts a replica of a share, so that a copy elsewhere may lie open.
+func ReliesOnPool(s *tarnv1.Share, h *tarnv1.Host, pool string) bool {
+	return !Encrypted(s.GetExtraSpecs()) && !s.GetTree().GetContainer() && PoolCan(h, pool, EncryptsCapability)
+}
