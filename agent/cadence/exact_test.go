@@ -59,6 +59,8 @@ func (l *lateEngine) VersionsBelow(context.Context, string) (map[string][]zfs.Ve
 	return nil, zfs.ErrUnsupported
 }
 
+func (l *lateEngine) DestroyBookmark(context.Context, string) error { return zfs.ErrUnsupported }
+
 func (l *lateEngine) Named(_ context.Context, names ...string) ([]zfs.Version, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -121,9 +121,18 @@ func BenchmarkZFSSlowRetention(b *testing.B) {
 
 // BenchmarkZFSSlowPromotion is a planned promotion on slow disks, from the order to stop until the new owner
 // accepts writes. txgs are those of both hosts in that time.
-func BenchmarkZFSSlowPromotion(b *testing.B) {
+func BenchmarkZFSSlowPromotion(b *testing.B) { slowPromotion(b) }
+
+// BenchmarkZFSSlowPromotionEncrypted does the same between pools that are encrypted at their tops.
+func BenchmarkZFSSlowPromotionEncrypted(b *testing.B) {
+	key := b.TempDir() + "/key"
+	bench(b, os.WriteFile(key, []byte(strings.Repeat("k", 32)), 0o600))
+	slowPromotion(b, "-O", "encryption=on", "-O", "keyformat=raw", "-O", "keylocation=file://"+key)
+}
+
+func slowPromotion(b *testing.B, poolOptions ...string) {
 	needKernel(b)
-	var count spawns
+	count := spawns{poolOptions: poolOptions}
 	var took []time.Duration
 	var txgs float64
 	for b.Loop() {

@@ -51,6 +51,8 @@ type spawns struct {
 
 	mu  sync.Mutex
 	ops map[string]int
+
+	poolOptions []string // of zpool create
 }
 
 func (s *spawns) ended(c zfs.Call) {
@@ -77,7 +79,7 @@ func (s *spawns) reset() map[string]int {
 
 // onPools opens a host on a new pool of its own.
 func (s *spawns) onPools(b testing.TB) (benchEngine, string) {
-	pool := realzfs.NewPool(b, 6<<10)
+	pool := realzfs.NewPool(b, 6<<10, s.poolOptions...)
 	h, err := zfs.New(zfs.Config{Pools: []string{pool.Name}, UserProperties: inventory.UserProperties(), Exited: s.ended})
 	bench(b, err)
 	b.Cleanup(func() { _ = h.Close() })

@@ -41,12 +41,15 @@ func TestEncryptedPools(t *testing.T) {
 		s.importAnew(s2)
 	})
 	s.step("late key", s.latePoolKeys)
-	s.step("divergence", func() {
+	s.step("takeover", func() {
 		s.do("cable", string(s1), "down")
 		s.sh(s1, "echo "+secret+" >/tank/srv/lost; sync")
 		s.until(s2, "tarn takeover --s1-is-off")
 		s.do("cable", string(s1), "up")
-		s.until(s2, "tarn replica divergent list srv | grep tank/tarn")
+	})
+	s.step("divergence", func() {
+		s.until(s2, "tarn replica divergent list srv | grep kept")
+		s.sh(s1, "mount -t zfs -o ro,zfsutil $(zfs list -H -o name | grep divergent/ | head -1) /mnt; grep -c "+secret+" /mnt/lost; umount /mnt")
 		s.importAnew(s1)
 	})
 	s.step("plain pool", s.copiesOnAPlainPool)
