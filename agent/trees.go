@@ -321,7 +321,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, error) {
 	all, err := e.storage.Datasets(ctx, root)
 	if i := slices.IndexFunc(all, func(d zfs.Dataset) bool { return d.Encrypted && d.EncryptionRoot != d.Name }); i >= 0 {
-		return "dataset " + all[i].Name + " inherits the key of " + all[i].EncryptionRoot + ": give it and all others like it keys of their own first (zfs change-key)", nil
+		return "dataset " + all[i].Name + " inherits the key of " + all[i].EncryptionRoot + ": give it and all others like it keys of their own first (zfs change-key -o keyformat=passphrase)", nil
 	}
 	return "", err
 }

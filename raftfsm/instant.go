@@ -33,7 +33,7 @@ func (tx *txn) checkInstantChange(old, next *tarnv1.Share) *Error {
 	case promoting(old):
 		return refuseFor(cause.PromotionRunning, field, "a promotion of the share is running; wait or cancel it first")
 	case wanted && old.GetTree() == nil:
-		return refuseFor(cause.Unsupported, field, "is for a group; a single dataset is always of one instant")
+		return refuseFor(cause.Unsupported, field, "is for the share at the top of a group; a single dataset is always of one instant")
 	}
 	for r := range tx.s.replicasOf(old.GetId()) {
 		if h, _ := tx.s.Host(r.GetHostId()); wanted && !KeepsInstants(h) {

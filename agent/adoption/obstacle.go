@@ -155,7 +155,7 @@ func (t Terms) checkKey(c *Candidate) Obstacle {
 	case c.EncryptionRoot == "" && t.Encrypted:
 		return Obstaclef("dataset %s is not encrypted, and the share's type asks for it (tarn:encryption): choose another type", c.Name)
 	case c.EncryptionRoot != "" && c.EncryptionRoot != c.Name:
-		return Obstaclef("dataset %s inherits the key of %s: give it one of its own first (zfs change-key)", c.Name, c.EncryptionRoot)
+		return Obstaclef("dataset %s inherits the key of %s: give it one of its own first (zfs change-key -o keyformat=passphrase)", c.Name, c.EncryptionRoot)
 	case c.EncryptionRoot != "" && !t.Encrypted:
 		return Obstaclef("dataset %s is encrypted: choose a share type with tarn:encryption. `tarn replicate` without --type makes one", c.Name)
 	case c.Encrypted && !c.KeyLoaded && !t.Secondary:

@@ -203,13 +203,15 @@ func (s *search) sharesHost(e *poolEntry) bool {
 	return (s.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE || s.OnePath && !e.host.GetOffsite()) && s.hostReplicas(e.host.GetId()) > 0
 }
 
+const needsPoolKey = "tarn:pool_encryption needs a pool that is encrypted at its top, and OpenZFS 2.2.8, 2.3.3 or later"
+
 func (s *search) capabilities(e *poolEntry) string {
 	if e.host.GetOffsite() && s.ReplicationType != tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE { // it serves no client
 		if able, _ := e.caps.value(extraspec.EncryptionKey); extraspec.Encrypted(s.ExtraSpecs) && !extraspec.Truth(able) {
 			return "its ZFS cannot receive encrypted datasets"
 		}
 		if able, _ := e.caps.value(extraspec.PoolEncryptionKey); extraspec.PoolEncryption(s.ExtraSpecs) && !extraspec.Truth(able) {
-			return "the share needs a pool that is encrypted at its top, and OpenZFS 2.2.8, 2.3.3 or later"
+			return needsPoolKey
 		}
 		return s.backupRefusal(e.caps)
 	}
@@ -265,6 +267,9 @@ func (s *search) backupRefusal(caps *capabilitySet) string {
 }
 
 func specReason(sp spec, have string, known bool) string {
+	if sp.key == extraspec.PoolEncryptionKey {
+		return needsPoolKey
+	}
 	if !known {
 		return fmt.Sprintf("the share type asks for %s = %q, the pool does not advertise it", sp.key, sp.want)
 	}

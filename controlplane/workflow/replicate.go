@@ -56,6 +56,9 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 		r.req.Copy = NoCopy
 	}
 	share, err := r.findShare(ctx)
+	if err == nil && extraspec.PoolEncryption(share.GetExtraSpecs()) {
+		err = r.checkPoolKey(r.to, r.pool)
+	}
 	out := &tarnv1.ReplicateDatasetResponse{Request: r.req, Share: share}
 	switch status := share.GetStatus(); {
 	case err != nil:

@@ -67,12 +67,12 @@ func (r *replication) checkPoolKey(h *tarnv1.Host, pool string) error {
 	if extraspec.PoolCan(h, pool, extraspec.PoolEncryptionKey) {
 		return nil
 	}
-	place, needs := strings.TrimSuffix(h.GetName()+"#"+pool, "#"), "a pool that is encrypted at its top, and tarn 0.8"
+	place, needs := strings.TrimSuffix(h.GetName()+"#"+pool, "#"), "a pool that is encrypted at its top (agents before 0.8 report none)"
 	if extraspec.PoolCan(h, pool, extraspec.EncryptsCapability) {
 		needs = "OpenZFS 2.2.8, 2.3.3 or later, and a key at the top of its pool"
 	}
 	return refused(cause.Unsupported, "%s inherits the key of its pool, so %s needs %s", r.req.GetDataset(), place, needs).
-		next("--backup makes an encrypted copy on any pool, which is never promoted")
+		next("name another pool. A dataset that is no share yet can go to any pool with --backup, and is then never promoted")
 }
 
 // planWith is plan for the default types whose names end in suffix.

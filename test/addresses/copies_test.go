@@ -1,6 +1,7 @@
 package addresses
 
 import (
+	"os"
 	"strings"
 	"testing"
 )
@@ -37,19 +38,22 @@ func TestKernelCopyAfterForcedReceive(t *testing.T) {
 	p := newPairOfPools(t)
 	const put = "put() { dd if=/dev/urandom of=$1/file bs=128k count=1 seek=$2 conv=notrunc,fsync; }; "
 	p.script(put + "put /srv/a 3; zfs snapshot $A@one; zfs send $A@one | zfs receive -o mountpoint=/srv/c $A-standby; put /srv/a 1")
+	binary, err := os.Executable()
+	p.must(err)
+	p.script(binary + " allow-dataset --backup $A --config " + p.Dir() + "/config/agent1.toml")
 	p.replicate("--backup")
 	p.script("sleep 60") // retention makes the bookmark
 	p.until("zfs list -H -t bookmark $A | grep $(zfs list -H -t snapshot -s createtxg -o guid $B | tail -1)")
 	p.script(put + "put /srv/c 2; zfs snapshot $A-standby@two; zfs send -i @one $A-standby@two | zfs receive -F $A; put /srv/a 0")
 	p.tarn("replica resync data/agent2 --wait")
 	p.script("zfs clone -o mountpoint=/srv/d $(zfs list -H -t snapshot -s createtxg -o name $B | tail -1) $B-clone; cmp /srv/a/file /srv/d/file")
-	p.says("replica divergent list data", "divergent/")
+	p.says("replica divergent list data", "kept")
 }
 
 // Only the first owner has had large blocks, so it refuses the increments of the next one.
 func TestKernelCopyRefusesSmallBlocks(t *testing.T) {
 	p := newPairOfPools(t)
-	p.script(`zfs set recordsize=1M $A; head -c 2M /dev/urandom >/srv/a/large; zfs snapshot $A@early; rm /srv/a/large
+	p.script(`zfs set recordsize=1M $A; head -c 2097152 /dev/urandom >/srv/a/large; zfs snapshot $A@early; rm /srv/a/large
 		zfs set recordsize=128k $A; zfs snapshot $A@one; zfs send $A@one | zfs receive -u $B`)
 	p.replicate("--own-paths")
 	p.promote("data", "agent2")

@@ -14,10 +14,11 @@ import (
 func TestKernelTreeLastWrites(t *testing.T) {
 	s := newQuietSite(t).serveTree(5)
 	s.sh("", "echo 600 >/sys/module/zfs/parameters/zfs_txg_timeout")
+	s.sh("", "for d in mail www; do echo early | dd of=/srv/e/u0/$d/file conv=fsync; done") // a new ZIL waits for a transaction group
 	s.tarn("replica resync many/agent2 --wait")
 	written := s.beforeUnmount("agent1", func() error {
-		const logged = "echo late | dd of=/srv/e/u0/www/file conv=fsync"
-		uncounted := fmt.Sprintf("test $(zfs get -rHp -t filesystem -o value written %s/many/u0 | uniq) = 0", s.poolOf("agent1"))
+		const logged = "echo late | dd of=/srv/e/u0/www/file conv=notrunc,fsync"
+		uncounted := fmt.Sprintf("for d in mail www; do zfs get -Hp -o value written %s/many/u0/$d | grep -x 0; done", s.poolOf("agent1"))
 		return errors.Join(writeMapped("/srv/e/u0/mail/file", "late"), s.try("", logged), s.try("", uncounted))
 	})
 	s.move("agent2")

@@ -18,7 +18,7 @@ const unencryptedAdvice = "Only a pool that is encrypted at its top encrypts it.
 func printPoolKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
 	if plan.GetPoolKey() {
 		fmt.Fprintf(w, "  it inherits its pool's key; %s encrypts the copy with its own, and receives only while that is loaded\n", req.GetToHost())
-		fmt.Fprintln(w, "  it can get no copy on a pool without a key; a --backup could")
+		fmt.Fprintln(w, "  it can get no copy on a pool without a key; with --backup instead it could, but would never be promoted")
 	}
 	if below := plan.GetUnencryptedBelow(); below != "" {
 		fmt.Fprintf(w, "  the copy is stored UNENCRYPTED, although %s is encrypted\n  %s\n", command.Printable(below), unencryptedAdvice)

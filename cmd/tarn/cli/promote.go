@@ -146,6 +146,9 @@ func (c *promoteCmd) plan(ctx context.Context, a *app, s *tarnv1.Share, to *tarn
 		fmt.Fprintf(a.stderr, "  it loses at most %s, and any writes that %s has taken since its last contact\n", loss, old)
 	} else if c.Force {
 		fmt.Fprintf(a.stderr, "  the writes that %s cannot send any more are lost\n", old)
+		if s.GetTree() != nil {
+			printInstantPlan(a.stderr, &tarnv1.ReplicatePlan{OneInstant: extraspec.OneInstant(s.GetExtraSpecs())})
+		}
 	} else {
 		fmt.Fprintf(a.stderr, "  %s stops writing, sends its last changes, and becomes the copy; nothing is lost\n", old)
 		fmt.Fprintf(a.stderr, "  programs on %s have to close their files in it\n", old)
