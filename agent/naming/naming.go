@@ -158,50 +158,6 @@ func HoldOwner(tag string) string {
 	return id
 }
 
-// Cursor returns the name of the bookmark that replaces a replica's incremental base snapshot while
-// that replica is unreachable.
-func Cursor(base zfs.GUID, replica string) string {
-	return "tarn.c." + base.String() + "." + replica
-}
-
-// CursorOwner returns the replica id in a cursor bookmark's name, or "" if v is no cursor.
-func CursorOwner(v zfs.Version) string {
-	if v.Kind != zfs.KindBookmark {
-		return ""
-	}
-	replica, ok := strings.CutPrefix(v.Name, Cursor(v.GUID, ""))
-	if !ok {
-		return ""
-	}
-	return replica
-}
-
-// DoubtfulCursors returns the cursors that may mark another history than the dataset's. `zfs receive -F` destroys the
-// snapshots after its base and leaves their bookmarks, and ZFS sends wrong data from those.
-//
-// tarn never destroys its newest replication snapshot. So a later cursor has lost its snapshot to another tool, and a
-// snapshot after it may be the received one. The next replication snapshot hides this evidence.
-func DoubtfulCursors(versions zfs.History) (cursors []zfs.Version) {
-	var newest, newestOwn uint64
-	for _, v := range versions {
-		if v.Kind == zfs.KindSnapshot {
-			newest = max(newest, v.CreateTXG)
-		}
-		if v.Kind == zfs.KindSnapshot && IsReplication(v.Name) {
-			newestOwn = max(newestOwn, v.CreateTXG)
-		}
-	}
-	for _, v := range versions {
-		if v.CreateTXG <= newestOwn || v.CreateTXG >= newest || CursorOwner(v) == "" {
-			continue
-		}
-		if _, hasSnapshot := versions.Find(v.GUID); !hasSnapshot {
-			cursors = append(cursors, v)
-		}
-	}
-	return cursors
-}
-
 // OthersAmong reports whether a listing has snapshots of another dataset than the replica's, because a rename gave
 // its name to that one.
 func OthersAmong(versions []zfs.Version, replica string) bool {

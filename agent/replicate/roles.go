@@ -279,7 +279,7 @@ func fencedRules(s *state) []rule {
 // dataset serves as that, unless a stream has to carry a changed key.
 func (s *state) final() bool {
 	name := s.head().Name
-	reused := s.markedFenced() || s.a.GetReusesHead() && s.opened && !s.a.GetEncrypted()
+	reused := s.markedFenced() || s.a.GetReusesHead() && s.opened && (!s.f.ds.Encrypted || s.inheritsKey())
 	return naming.IsFinal(name, s.a.GetEpoch()) && s.f.ds.Written <= 0 || reused && naming.IsReplication(name) && s.f.ds.Written == 0
 }
 

@@ -31,8 +31,11 @@ func (s *Server) recordStep(g Grant, req pullBody, p plan) {
 // pin preserves a snapshot as an incremental base, although another tool or retention may destroy it.
 // It prefers a bookmark, which does not interfere with either, to a hold. If pin fails, the receiver
 // may later have to set that snapshot aside.
-func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version) {
-	err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+naming.Cursor(v.GUID, receiver))
+func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version, versions []zfs.Version) {
+	if hasCursor(versions, v, receiver) {
+		return
+	}
+	err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+naming.CursorAmong(versions, v, receiver))
 	if errors.Is(err, zfs.ErrUnsupported) {
 		err = s.cfg.Engine.Hold(ctx, naming.HoldStep+receiver, v.FullName())
 	}
@@ -58,7 +61,7 @@ func (s *Server) Settle(ctx context.Context, sourceReplicaID string, versions []
 			continue
 		}
 		for _, v := range bases {
-			s.pin(ctx, receiver, v)
+			s.pin(ctx, receiver, v, versions)
 			changed = true
 		}
 	}
@@ -132,8 +135,8 @@ func (s *Server) settle(ctx context.Context, receiver string, at position, versi
 
 // markInstead gives v a bookmark in place of a hold, if the step asks for that and the pool has bookmarks.
 func (s *Server) markInstead(ctx context.Context, receiver string, at position, v zfs.Version, versions []zfs.Version) (marked bool, err error) {
-	name := naming.Cursor(v.GUID, receiver)
-	if !at.noHolds || slices.ContainsFunc(versions, func(x zfs.Version) bool { return x.Name == name }) {
+	name := naming.CursorAmong(versions, v, receiver)
+	if !at.noHolds || hasCursor(versions, v, receiver) {
 		return at.noHolds, nil
 	}
 	switch err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+name); {
@@ -143,4 +146,9 @@ func (s *Server) markInstead(ctx context.Context, receiver string, at position, 
 		return false, fmt.Errorf("bookmark base and target: %w", err)
 	}
 	return true, nil
+}
+
+
+func hasCursor(versions []zfs.Version, of zfs.Version, receiver string) bool {
+	return slices.ContainsFunc(versions, func(v zfs.Version) bool { return v.GUID == of.GUID && naming.CursorOwner(v) == receiver })
 }

@@ -116,7 +116,7 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 		return p, nil, err
 	}
 	if naming.IsForeign(p.to.Name) && req.Want == 0 {
-		s.pin(ctx, req.Replica, p.to)
+		s.pin(ctx, req.Replica, p.to, versions)
 	}
 	p.step.Flags = flags.String()
 	sr := sendRequest(g, req.Token, p, flags)

@@ -42,8 +42,9 @@ func TestKernelCopyAfterForcedReceive(t *testing.T) {
 	p.must(err)
 	p.script(binary + " allow-dataset --backup $A --config " + p.Dir() + "/config/agent1.toml")
 	p.replicate("--backup")
-	p.script("sleep 60") // retention makes the bookmark
-	p.until("zfs list -H -t bookmark $A | grep $(zfs list -H -t snapshot -s createtxg -o guid $B | tail -1)")
+	// tarn moves its bookmark to the copy's newest snapshot only when it prunes. This does it at once.
+	p.script(`set -- $(zfs list -H -t snapshot -s createtxg -o name,guid $B | tail -1)
+		zfs list -H -t bookmark $A | grep $2 || zfs bookmark $A@${1#*@} $A#tarn.c.$2.$(zfs get -H -o value tarn:replica $B)`)
 	p.script(put + "put /srv/c 2; zfs snapshot $A-standby@two; zfs send -i @one $A-standby@two | zfs receive -F $A; put /srv/a 0")
 	p.tarn("replica resync data/agent2 --wait")
 	p.script("zfs clone -o mountpoint=/srv/d $(zfs list -H -t snapshot -s createtxg -o name $B | tail -1) $B-clone; cmp /srv/a/file /srv/d/file")
@@ -60,6 +61,6 @@ func TestKernelCopyRefusesSmallBlocks(t *testing.T) {
 	p.script("echo new >/srv/b/data/file")
 	p.says("replica show data/agent1", "tarn replica mend")
 	p.tarn("replica mend data/agent1 --yes")
-	p.until("grep new /srv/a/file")
+	p.until("grep new $(zfs get -H -o value mountpoint $A)/file")
 	p.script("zfs list -H -t snapshot -o name | grep 'divergent.*@early'")
 }

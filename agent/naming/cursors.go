@@ -1,0 +1,81 @@
+package naming
+
+import (
+	"strconv"
+	"strings"
+
+	"tarn/zfs"
+)
+
+// Cursor returns the name of the bookmark that replaces a replica's incremental base snapshot while
+// that replica is unreachable.
+func Cursor(base zfs.GUID, replica string) string {
+	return "tarn.c." + base.String() + "." + replica
+}
+
+// CursorAmong is Cursor for one of a dataset's versions. Another tool may prune its own snapshots at any time. So
+// their cursors end in a colon and the transaction group of the newest replication snapshot, which has to stay.
+func CursorAmong(versions []zfs.Version, base zfs.Version, replica string) string {
+	const longestFullName = 255 // of ZFS
+	name := Cursor(base.GUID, replica) + ":" + strconv.FormatUint(newestReplication(versions), 10)
+	if IsReplication(base.Name) || len(base.Dataset+"#"+name) > longestFullName {
+		return Cursor(base.GUID, replica)
+	}
+	return name
+}
+
+// newestReplication returns the transaction group of the newest replication snapshot, or 0.
+func newestReplication(versions []zfs.Version) (txg uint64) {
+	for _, v := range versions {
+		if v.Kind == zfs.KindSnapshot && IsReplication(v.Name) {
+			txg = max(txg, v.CreateTXG)
+		}
+	}
+	return txg
+}
+
+// witnessed returns the transaction group of a replication snapshot that existed when a cursor was made.
+func witnessed(cursor zfs.Version) uint64 {
+	_, suffix, _ := strings.Cut(cursor.Name, ":")
+	if txg, err := strconv.ParseUint(suffix, 10, 64); err == nil {
+		return txg
+	}
+	return cursor.CreateTXG
+}
+
+// CursorOwner returns the replica id in a cursor bookmark's name, or "" if v is no cursor.
+func CursorOwner(v zfs.Version) string {
+	if v.Kind != zfs.KindBookmark {
+		return ""
+	}
+	replica, ok := strings.CutPrefix(v.Name, Cursor(v.GUID, ""))
+	if !ok {
+		return ""
+	}
+	replica, _, _ = strings.Cut(replica, ":")
+	return replica
+}
+
+// DoubtfulCursors returns the cursors that may mark another history than the dataset's. `zfs receive -F` destroys the
+// snapshots after its base and leaves their bookmarks, and ZFS sends wrong data from those.
+//
+// tarn never destroys its newest replication snapshot. If a cursor has witnessed a later one, another tool has
+// destroyed that, and a snapshot after the cursor may be the received one. The next replication snapshot hides
+// this evidence.
+func DoubtfulCursors(versions zfs.History) (cursors []zfs.Version) {
+	newest, newestOwn := uint64(0), newestReplication(versions)
+	for _, v := range versions {
+		if v.Kind == zfs.KindSnapshot {
+			newest = max(newest, v.CreateTXG)
+		}
+	}
+	for _, v := range versions {
+		if v.CreateTXG <= newestOwn || v.CreateTXG >= newest || CursorOwner(v) == "" || witnessed(v) <= newestOwn {
+			continue
+		}
+		if _, hasSnapshot := versions.Find(v.GUID); !hasSnapshot {
+			cursors = append(cursors, v)
+		}
+	}
+	return cursors
+}

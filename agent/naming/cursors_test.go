@@ -1,0 +1,25 @@
+package naming
+
+import (
+	"testing"
+
+	"tarn/zfs"
+)
+
+// A copy's base is another tool's snapshot, which has gone. A later one of that tool exists.
+func TestCursorOfAForeignSnapshot(t *testing.T) {
+	snapshot := func(name string, txg uint64) zfs.Version {
+		return zfs.Version{Name: name, Kind: zfs.KindSnapshot, GUID: zfs.GUID(txg), CreateTXG: txg}
+	}
+	own, base, later := snapshot("tarn.2027-01-03_16-29-00Z.34426a1c.1.1", 1), snapshot("hourly_1", 2), snapshot("hourly_2", 3)
+	cursor := snapshot(CursorAmong(zfs.History{own, base}, base, "copy"), base.CreateTXG)
+	if cursor.Kind = zfs.KindBookmark; CursorOwner(cursor) != "copy" {
+		t.Errorf("%s has the owner %q", cursor.Name, CursorOwner(cursor))
+	}
+	if doubtful := DoubtfulCursors(zfs.History{own, cursor, later}); len(doubtful) != 0 {
+		t.Errorf("after pruning: %v", doubtful)
+	}
+	if doubtful := DoubtfulCursors(zfs.History{cursor, later}); len(doubtful) != 1 {
+		t.Errorf("after tarn's snapshot has gone, too: %v", doubtful)
+	}
+}
