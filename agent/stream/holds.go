@@ -148,7 +148,6 @@ func (s *Server) markInstead(ctx context.Context, receiver string, at position, 
 	return true, nil
 }
 
-
 func hasCursor(versions []zfs.Version, of zfs.Version, receiver string) bool {
 	return slices.ContainsFunc(versions, func(v zfs.Version) bool { return v.GUID == of.GUID && naming.CursorOwner(v) == receiver })
 }
