@@ -55,7 +55,7 @@ func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 
 // OpenBy lists the processes, other than NFS servers, that have files open in the datasets.
 func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
-	find := users{processes: zfs.NewUsers()}
+	find := newUsers(Config{})
 	for _, l := range d.Datasets {
 		if !l.Dataset.Mounted || l.Stays() {
 			continue

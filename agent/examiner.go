@@ -200,7 +200,7 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	}
 	stays := found.GetInPlace() && !q.GetSecondary() && (found.GetMountpoint() != "" || q.GetBackup())
 	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
-		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, at) // best effort: the adoption itself checks again
+		found.OpenBy, _ = newUsers(e.cfg).local(ctx, at) // best effort: the adoption itself checks again
 	}
 	if q.GetTree() != nil {
 		found.OpenBy = zfs.WithoutDatasets(found.GetOpenBy())

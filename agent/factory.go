@@ -44,7 +44,7 @@ func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, expo
 		Base: cfg.Base, Engine: storage, Sender: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
 		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: openTargets(cfg),
 		Damage: p.damageOf, Exports: exports, Publish: f.publish, Stopped: f.lease.stopped, Pause: f.pause, Settle: s.server.Settle, Hooks: f.hooks(), Logger: cfg.Logger,
-		Users: users{cfg, zfs.NewUsers()}.of, Containers: containers{cfg, l.workers}.unbound,
+		Users: newUsers(cfg).of, Containers: containers{cfg, l.workers}.unbound,
 	}
 	if host, ok := storage.Storage.(*zfs.Host); ok && cfg.Helper.Socket != "" {
 		f.common.CheckClone = host.CheckClone

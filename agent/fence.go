@@ -183,11 +183,14 @@ func fenceNewcomers(t lease.Target) error {
 		return err
 	}
 	defer storage.Close() //nolint:errcheck // its commands have ended
-	lister := trees{storage: storage, created: map[zfs.GUID]int64{}, pools: map[string]*inventory.Pool{pool: inventory.New(storage, path.Dir(t.Dataset))}}
-	survey, _, err := lister.survey(ctx, tree.Input{
-		Root: t.Container.Root, Base: path.Dir(t.Dataset), Tree: &tarnv1.Tree{Container: true, Exclude: strings.Split(t.Container.Exclude, "\n")},
-		Assigned: func(string) bool { return true }, Predates: lister.createdBefore(ctx, t.Container.Since),
-	}, false)
+	base := path.Dir(t.Dataset)
+	survey, _, err := tree.Lister{Pool: inventory.New(storage, base)}.Survey(ctx, tree.Input{
+		Root:     t.Container.Root,
+		Base:     base,
+		Tree:     &tarnv1.Tree{Container: true, Exclude: strings.Split(t.Container.Exclude, "\n")},
+		Assigned: func(string) bool { return true },
+		Predates: tree.CreationTimes{}.Before(ctx, storage, t.Container.Since),
+	})
 	err = unlessMissing(err)
 	fenced := map[string]bool{}
 	for _, d := range survey.GetFound() {

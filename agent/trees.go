@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -39,7 +38,7 @@ type trees struct {
 	places  home.Places
 	pools   map[string]*inventory.Pool // by name
 	// The maps belong to run.
-	created map[zfs.GUID]int64    // seconds since 1970
+	created tree.CreationTimes
 	last    map[string]lastSurvey // by the replica of the group's share
 	walked  map[zfs.GUID]walk
 	hidden  map[string]hiddenSearch // by the replica of the group's share
@@ -56,7 +55,7 @@ type lastSurvey struct {
 
 // run surveys until ctx ends.
 func (t *trees) run(ctx context.Context) error {
-	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, map[zfs.GUID]int64{}
+	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, tree.CreationTimes{}
 	t.walked, t.recovering, t.hidden = map[zfs.GUID]walk{}, map[string]bool{}, map[string]hiddenSearch{}
 	for ticker := time.Tick(surveyEvery / 2); ; {
 		select {
@@ -100,8 +99,8 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if last := t.last[id]; last.state == now && begun.Before(last.due) {
 		return nil
 	}
-	if since := arrival(group); since.GetEpoch() > 1 && !in.Backup {
-		in.Predates = t.createdBefore(ctx, since.GetAt().GetSeconds())
+	if since := tree.Arrival(group); since.GetEpoch() > 1 && !in.Backup {
+		in.Predates = t.created.Before(ctx, t.storage, since.GetAt().GetSeconds())
 	}
 	var uncopied []zfs.Dataset
 	if !in.Backup { // the datasets of a backup stay as they are
@@ -164,7 +163,7 @@ func (t *trees) inputOf(group *tarnv1.Assignment, all []*tarnv1.Assignment) (tre
 // lookBack surveys the tree of a former owner once. A dataset in it that is no member has data that no replica has.
 func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
 	id, worker := group.GetReplicaId(), t.workers.worker(group.GetReplicaId())
-	if worker == nil || group.GetRole() != tarnv1.Role_ROLE_SECONDARY || arrival(group) == nil {
+	if worker == nil || group.GetRole() != tarnv1.Role_ROLE_SECONDARY || tree.Arrival(group) == nil {
 		return nil
 	}
 	if worker.AwaitsTurn() || t.workers.report(id).GetDemoteAck() != nil { // clients still wait for the new owner
@@ -181,29 +180,6 @@ func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*t
 		worker.SeeOnlyMembers(survey.GetFoundCount() == 0 && len(survey.GetObstacles()) == 0, group.GetEpoch())
 	}
 	return err
-}
-
-// arrival returns the entry of the lineage since which a replica has been the owner.
-func arrival(as *tarnv1.Assignment) (since *tarnv1.LineageEntry) {
-	for _, entry := range slices.Backward(as.GetLineage()) {
-		if entry.GetOwnerReplicaId() == as.GetReplicaId() {
-			since = entry
-		} else if since != nil {
-			break
-		}
-	}
-	return since
-}
-
-// createdBefore returns tree.Input.Predates for a time in seconds since 1970.
-func (t *trees) createdBefore(ctx context.Context, since int64) func(zfs.Dataset) bool {
-	return func(d zfs.Dataset) bool {
-		if t.created[d.GUID] == 0 {
-			got, _ := t.storage.Get(ctx, d.Name, "creation") // a dataset without a time counts as old
-			t.created[d.GUID], _ = strconv.ParseInt(got["creation"].Value, 10, 64)
-		}
-		return t.created[d.GUID] < since
-	}
 }
 
 // isLost reports whether both the surveys and its worker have missed the dataset of a member for long enough.
@@ -245,37 +221,13 @@ func (t *trees) poolOf(dataset string) *inventory.Pool {
 	return t.pools[pool]
 }
 
-// survey compares a tree with its members. It needs the whole pool only if a member is missing, and the properties
-// only if a dataset is new. A routine survey shares a view that may be some seconds old.
-func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (survey *tarnv1.TreeSurvey, unseen []string, err error) {
-	pool := t.poolOf(in.Root)
-	var seen *inventory.View
+// survey compares a tree with its members. A routine survey shares a view that may be some seconds old.
+func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (*tarnv1.TreeSurvey, []string, error) {
+	lister := tree.Lister{Pool: t.poolOf(in.Root), Others: t.others}
 	if routine {
-		seen, err = pool.Datasets(ctx, surveyEvery/2, in.Root)
-	} else {
-		seen, err = pool.Only(ctx, in.Root)
+		lister.MaxAge = surveyEvery / 2
 	}
-	if err == nil && seen.Named(in.Root) == nil {
-		err = fmt.Errorf("%s: %w", in.Root, zfs.ErrNotExist)
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	if in.Datasets = seen.Tree(in.Root); in.Backup {
-		in.Others = t.others(in)
-	}
-	if survey, unseen = tree.Survey(in); len(unseen) > 0 {
-		if seen, err = pool.Whole(ctx); err != nil {
-			return nil, nil, err
-		}
-		in.Datasets = seen.All
-		survey, unseen = tree.Survey(in)
-	}
-	if len(survey.GetFound()) > 0 && !in.Backup {
-		in.Properties, err = pool.Exports(ctx, in.Root)
-		survey, unseen = tree.Survey(in)
-	}
-	return survey, unseen, err
+	return lister.Survey(ctx, in)
 }
 
 // others returns tree.Input.Others. It is read after the listing, so that it has each replica whose dataset is listed.

@@ -21,6 +21,9 @@ type users struct {
 	processes *zfs.Users
 }
 
+// newUsers asks through the helper, if cfg has one.
+func newUsers(cfg Config) users { return users{cfg: cfg, processes: zfs.NewUsers()} }
+
 // userLister is an engine whose filesystems the kernel does not know, so that it lists their users itself.
 type userLister interface {
 	Users(ctx context.Context, mountpoint string) ([]string, error)
