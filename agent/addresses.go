@@ -3,14 +3,13 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/hostparts"
+	"tarn/agent/privsep"
 	"tarn/agent/replicate"
-	"tarn/internal/config"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -125,7 +124,7 @@ func (l *hostLease) ends() map[string]time.Duration {
 }
 
 // endpointsOf returns the replica of each mountpoint that is served at an endpoint.
-func endpointsOf(ctx context.Context, exports Exporter) (map[string]string, error) {
+func endpointsOf(ctx context.Context, exports hostparts.Exporter) (map[string]string, error) {
 	all, err := exports.List(ctx)
 	replicas := map[string]string{}
 	for _, e := range all {
@@ -136,23 +135,10 @@ func endpointsOf(ctx context.Context, exports Exporter) (map[string]string, erro
 	return replicas, err
 }
 
-// maxTags limits the interface tags of a host, so that they fit into one capability value.
-const maxTags = 30
-
-func (c Config) validateInterfaces(v *config.Problems) {
-	var tags []string
-	for i, link := range c.Interfaces {
-		key := fmt.Sprintf("interface[%d].", i)
-		v.Check(link.Name != "" && len(link.Name) < 128, "%sname is %q, one that `ip link` shows is needed", key, link.Name)
-		v.Check(len(link.Tags) > 0, "%stags: at least one is needed, such as the name of an address pool", key)
-		for _, tag := range link.Tags {
-			v.Check(config.IsTag(tag), "%stags: %q must have %s", key, tag, config.TagRule)
-			v.Check(!slices.Contains(tags, tag), "%stags: %q is given twice", key, tag)
-			tags = append(tags, tag)
-		}
+// newExporter returns a client of the helper if one is configured, and a local exporter otherwise.
+func newExporter(cfg Config, l *hostLease) (hostparts.Exporter, error) {
+	if cfg.Helper.Socket != "" {
+		return privsep.Client{Socket: cfg.Helper.Socket}, nil
 	}
-	v.Check(len(tags) <= maxTags, "interface: there are %d tags, %d are allowed", len(tags), maxTags)
-	v.Check(len(c.Interfaces) == 0 || c.Export.Server != exportNone, "interface: addresses need an NFS server: set export.server")
-	v.Check(len(c.Interfaces) == 0 || c.Lease.Duration-2*c.Lease.Renew >= 2*time.Second,
-		"interface: addresses expire in whole seconds: lease.duration must be 2s longer than twice lease.renew")
+	return hostparts.OpenExports(cfg, l.mayServe, cfg.Logger)
 }

@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/agent/conf"
 	"tarn/agent/lease"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -102,7 +103,7 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 		"reverting": {&tarnv1.Assignment{Reverting: true}, false},
 	} {
 		s := &savedRights{dir: t.TempDir(), machine: "one", files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.workers = &workers{cfg: Config{Clock: lease.BootTime, Pools: []PoolConfig{{Name: "tank"}}}}
+		s.workers = &workers{cfg: Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}}
 		s.copied.host, s.copied.saved = "own", map[string]bool{"formerly": true}
 		right := lease.Right{Standing: true, Terms: lease.Terms{AfterBoot: true}}
 		right.ReplicaID, c.as.ReplicaId, c.as.Pool = id, id, "tank"

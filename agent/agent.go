@@ -8,10 +8,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/agent/offsite"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
 )
+
+// Config is the configuration of an Agent.
+type Config = conf.Config
 
 // Agent runs one storage host as a member of the cluster. Create it with New and call Run once. Each
 // component refers to the other components that it needs; none refers back to the Agent.
@@ -22,14 +27,14 @@ type Agent struct {
 	liveness *liveness   // tracks whether the main loops make progress
 	clones   *cloneGuard // stops service when a clone of this machine acts as the host
 
-	storage *hostStorage // the storage engine
-	pools   *hostPools   // pool health, free space, orphans and purges
-	workers *workers     // one for each replica
-	trees   *trees       // surveys of the share groups that the host owns
-	lease   *hostLease   // the rights to write, and the dead-man that enforces their end
-	exports Exporter     // serves shares to clients
-	nfs     *nfsServer   // probes whether the NFS server responds
-	mirrors *mirrors     // the engine and the relay of writable shares
+	storage *hostStorage       // the storage engine
+	pools   *hostPools         // pool health, free space, orphans and purges
+	workers *workers           // one for each replica
+	trees   *trees             // surveys of the share groups that the host owns
+	lease   *hostLease         // the rights to write, and the dead-man that enforces their end
+	exports hostparts.Exporter // serves shares to clients
+	nfs     *nfsServer         // probes whether the NFS server responds
+	mirrors *mirrors           // the engine and the relay of writable shares
 
 	control  *controlLink      // calls to the control plane
 	renewer  *identity.Renewer // renews the host's certificate; nil with an in-process control plane

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"tarn/agent/hostparts"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -118,7 +119,7 @@ func (a *Agent) runSuperseded(ctx context.Context) error {
 // unregistered session id, so that even a leader of an older release cannot mistake the report for one
 // of the real host.
 func (a *Agent) reportSuperseded(ctx context.Context, sequence uint64) {
-	_, err := call(ctx, a.control, "Report", callTimeout, a.control.Report, &tarnv1.ReportRequest{
+	_, err := call(ctx, a.control, "Report", hostparts.CallTimeout, a.control.Report, &tarnv1.ReportRequest{
 		HostId: a.control.host, SessionId: "another life, " + a.control.session, Sequence: sequence, AnotherLife: true,
 	})
 	if err != nil && ctx.Err() == nil {

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
@@ -133,7 +135,7 @@ func (t *trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*ta
 			values.Set(name, value)
 		}
 		p := place.Place{Dataset: path.Join(root, c.GetName()), Path: c.GetMountpoint(), Tree: group.GetGroupId(), Properties: values.Encode()}
-		err = errors.Join(err, unlessMissing(t.places.Do(ctx, place.Furnish, p)))
+		err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, place.Furnish, p)))
 	}
 	if t.last[group.GetReplicaId()] = (lastSurvey{state: now}); err != nil {
 		t.last[group.GetReplicaId()] = lastSurvey{now, time.Now().Add(propertiesEvery)}
@@ -144,8 +146,8 @@ func (t *trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*ta
 // deferMounts has tarn, and not the boot, mount the excluded datasets that lie in members.
 func (t *trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset) (err error) {
 	for _, d := range excluded {
-		if d.CanMount == "on" && d.Mounted && d.Local(naming.MarkReplica) == "" && t.cfg.Storage == StorageZFS && t.inMember(d, group) {
-			err = errors.Join(err, unlessMissing(t.places.Do(ctx, place.Defer, place.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
+		if d.CanMount == "on" && d.Mounted && d.Local(naming.MarkReplica) == "" && t.cfg.Storage == conf.StorageZFS && t.inMember(d, group) {
+			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, place.Defer, place.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
 		}
 	}
 	return err
@@ -155,8 +157,8 @@ func (t *trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, exclu
 // group leaves this host.
 func (t *trees) spare(ctx context.Context, group *tarnv1.Assignment, uncopied []zfs.Dataset) (err error) {
 	for _, d := range uncopied { // parents first
-		if d.Local(zfs.PropSpared)+d.Local(naming.MarkPlace) == "" && t.cfg.Storage == StorageZFS && !t.inMember(d, group) {
-			err = errors.Join(err, unlessMissing(t.places.Do(ctx, place.Spare, place.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
+		if d.Local(zfs.PropSpared)+d.Local(naming.MarkPlace) == "" && t.cfg.Storage == conf.StorageZFS && !t.inMember(d, group) {
+			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, place.Spare, place.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
 		}
 	}
 	return err

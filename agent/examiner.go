@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"tarn/agent/adoption"
+	"tarn/agent/conf"
 	"tarn/agent/divergent"
 	"tarn/agent/export"
 	"tarn/agent/home"
+	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/place"
 	"tarn/agent/privsep"
@@ -27,7 +29,7 @@ import (
 // examiner answers the leader's inquiries from this host's storage and workers. It is read-only.
 type examiner struct {
 	cfg     Config
-	storage Storage
+	storage conf.Storage
 	workers *workers
 	places  home.Places
 	trees   *trees
@@ -145,7 +147,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 		return e.foreseeCopy(ctx, q)
 	}
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
-	if _, ok := e.cfg.pool(pool); !ok {
+	if _, ok := e.cfg.Pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
 	}
 	if q.GetOffsite() {
@@ -160,8 +162,8 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if at := found.GetPath(); err == nil && found.GetObstacle() != "" && !q.GetSecondary() && place.IsSystemPath(at) && !place.Allowable(at) {
 		found.FitsBackup = true
 	}
-	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.cfg.Storage == StorageZFS {
-		err = adoption.ForeseeEncryption(ctx, e.storage, e.cfg.root(pool), q, found)
+	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.cfg.Storage == conf.StorageZFS {
+		err = adoption.ForeseeEncryption(ctx, e.storage, e.cfg.Root(pool), q, found)
 	}
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
 		err = adoption.ForeseeHistory(ctx, e.storage, q, found)
@@ -185,7 +187,7 @@ func (e *examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (str
 func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
 	found, err := adoption.Host{
-		Engine: e.storage, Places: e.places, Base: e.cfg.root(pool), Assigned: e.workers.datasetOf, Unprivileged: e.cfg.Helper.Socket != "", NoPaths: e.cfg.Storage == StorageDir,
+		Engine: e.storage, Places: e.places, Base: e.cfg.Root(pool), Assigned: e.workers.datasetOf, Unprivileged: e.cfg.Helper.Socket != "", NoPaths: e.cfg.Storage == conf.StorageDir,
 	}.Foresee(ctx, q)
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
@@ -200,7 +202,7 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	}
 	stays := found.GetInPlace() && !q.GetSecondary() && (found.GetMountpoint() != "" || q.GetBackup())
 	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
-		found.OpenBy, _ = newUsers(e.cfg).local(ctx, at) // best effort: the adoption itself checks again
+		found.OpenBy, _ = hostparts.NewUsers(e.cfg).Local(ctx, at) // best effort: the adoption itself checks again
 	}
 	if q.GetTree() != nil {
 		found.OpenBy = zfs.WithoutDatasets(found.GetOpenBy())
@@ -211,9 +213,9 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 
 // checkAdoptable returns the reason why the helper or the NFS server would refuse the dataset, or nil.
 func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFinding) error {
-	if e.cfg.Helper.Socket != "" && path.Dir(dataset) != e.cfg.root(pool) && !found.GetInPlace() {
+	if e.cfg.Helper.Socket != "" && path.Dir(dataset) != e.cfg.Root(pool) && !found.GetInPlace() {
 		if !e.cfg.Helper.Adopt {
-			return fmt.Errorf("the helper may not touch datasets outside of %s: write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.cfg.root(pool))
+			return fmt.Errorf("the helper may not touch datasets outside of %s: write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.cfg.Root(pool))
 		}
 		var taken []string
 		for _, as := range e.workers.assignments() {
@@ -223,10 +225,10 @@ func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFind
 			return err
 		}
 	}
-	if e.cfg.Export.Server != exportKernel {
+	if e.cfg.Export.Server != conf.ExportKernel {
 		return nil
 	}
-	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, cmp.Or(found.GetMountpoint(), found.GetPath()), slices.Contains(found.GetSwitchedOff(), zfs.PropShareNFS)), e.cfg.CheckExports())
+	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, cmp.Or(found.GetMountpoint(), found.GetPath()), slices.Contains(found.GetSwitchedOff(), zfs.PropShareNFS)), hostparts.CheckExports(e.cfg))
 }
 
 // foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in
@@ -240,7 +242,7 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 		}
 		for name, versions := range all {
 			for _, v := range versions {
-				if v.Kind == zfs.KindSnapshot && !strings.HasPrefix(name, e.cfg.root(p.Name)+"/") {
+				if v.Kind == zfs.KindSnapshot && !strings.HasPrefix(name, e.cfg.Root(p.Name)+"/") {
 					holders[uint64(v.GUID)] = max(holders[uint64(v.GUID)], name)
 				}
 			}
@@ -280,7 +282,7 @@ func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*ta
 func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion) (*tarnv1.DivergentDetail, error) {
 	var problems []error
 	for _, p := range e.cfg.Pools {
-		detail, err := divergent.New(e.storage, e.cfg.root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
+		detail, err := divergent.New(e.storage, e.cfg.Root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
 		if err == nil {
 			detail.Reading = e.readInstructions(detail)
 			return detail, nil
@@ -299,8 +301,8 @@ func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion
 func (e *examiner) readInstructions(d *tarnv1.DivergentDetail) []string {
 	dataset := d.GetCopy().GetDataset()
 	pool, _, _ := strings.Cut(dataset, "/")
-	if e.cfg.Storage == StorageDir {
-		here, _ := e.cfg.pool(pool)
+	if e.cfg.Storage == conf.StorageDir {
+		here, _ := e.cfg.Pool(pool)
 		return []string{
 			"its newest state are the files in " + filepath.Join(filepath.Clean(here.Path), "heads", zfs.GUID(d.GetCopy().GetGuid()).String()) + ": read there, change nothing",
 			"earlier snapshots of a directory pool can be read through a clone only, which takes a ZFS pool",

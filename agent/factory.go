@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/home"
+	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/keys"
 	"tarn/agent/lease"
@@ -36,20 +38,20 @@ type workerFactory struct {
 }
 
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
-func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
+func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, exports hostparts.Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters, order: exportOrder{workers: l.workers}}
 	f.turns.Dir, f.turns.Size, f.turns.Assigned = cfg.PaceDir(), l.workers.groupSize, l.workers.assignments
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Sender: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
-		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: openTargets(cfg),
+		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: hostparts.OpenTargets(cfg),
 		Damage: p.damageOf, Exports: exports, Publish: f.publish, Stopped: f.lease.stopped, Pause: f.pause, Settle: s.server.Settle, Hooks: f.hooks(), Logger: cfg.Logger,
-		Users: newUsers(cfg).of, Containers: containers{cfg, l.workers}.unbound,
+		Users: hostparts.NewUsers(cfg).Of, Containers: containers{cfg, l.workers}.unbound,
 	}
 	if host, ok := storage.Storage.(*zfs.Host); ok && cfg.Helper.Socket != "" {
 		f.common.CheckClone = host.CheckClone
 	}
-	if cfg.Storage != StorageDir { // storage "dir" cannot encrypt
+	if cfg.Storage != conf.StorageDir { // storage "dir" cannot encrypt
 		f.common.Keys, err = keys.Open(cfg.Encryption.KeyDir)
 	}
 	return f, err
@@ -85,7 +87,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	}
 	c.AwaitParents, c.AwaitGroup, c.Lent = f.lease.workers.awaitParents, f.lease.workers.awaitGroup, f.lent.all
 	c.MembersMounted = f.lease.workers.membersMounted
-	c.Place, c.Lacks.MountProperties = f.lease.cfg.place(as), f.lease.cfg.Storage == StorageDir
+	c.Place, c.Lacks.MountProperties = f.lease.cfg.Place(as), f.lease.cfg.Storage == conf.StorageDir
 	switch {
 	case inventory.AssignedKind(as) != "":
 		c.Targets = nil // no program is bound to a backup

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/conf"
 	"tarn/agent/lease"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -45,7 +46,7 @@ func TestFenceClassFallsWithWhatBacksTheHelper(t *testing.T) {
 	p := newPlane()
 	h := newHost(t, p, newCA(t), "a")
 	h.cfg.DeadmanCommand = []string{"/usr/bin/env", roleEnv + "=deadman", programOf(t)}
-	h.cfg.Fence = FenceConfig{Class: classKernel, Nft: "/nonexistent/nft"}
+	h.cfg.Fence = conf.FenceConfig{Class: conf.ClassKernel, Nft: "/nonexistent/nft"}
 	h.start()
 	var last *tarnv1.ReportRequest
 	p.until(t, func() bool {
@@ -60,7 +61,7 @@ func TestFenceClassFallsWithWhatBacksTheHelper(t *testing.T) {
 
 // TestFenceClassNoneClaimsNothing: the helper is there all the same.
 func TestFenceClassNoneClaimsNothing(t *testing.T) {
-	cfg := FenceConfig{Class: classNone}.defaults()
+	cfg := Config{Fence: conf.FenceConfig{Class: conf.ClassNone}}.Defaults().Fence
 	l := &hostLease{cfg: Config{Fence: cfg}, deadman: &lease.Deadman{}}
 	if class, trouble := l.enforcedBy(); class != tarnv1.FenceClass_FENCE_CLASS_NONE || trouble != "" || l.class() != class {
 		t.Errorf("class %v, trouble %q", class, trouble)
@@ -74,8 +75,8 @@ func TestWatchdogThatBitesTooLate(t *testing.T) {
 	p.grace = 1200 * time.Millisecond
 	h := newHost(t, p, newCA(t), "a")
 	h.cfg.DeadmanCommand = []string{"/usr/bin/env", roleEnv + "=deadman", programOf(t)}
-	h.cfg.Lease = LeaseConfig{Duration: 10 * time.Second, Renew: leaseRenew, Margin: 4 * time.Second}
-	h.cfg.Fence = FenceConfig{Class: classWatchdog, Watchdog: filepath.Join(t.TempDir(), "dog")}
+	h.cfg.Lease = conf.LeaseConfig{Duration: 10 * time.Second, Renew: leaseRenew, Margin: 4 * time.Second}
+	h.cfg.Fence = conf.FenceConfig{Class: conf.ClassWatchdog, Watchdog: filepath.Join(t.TempDir(), "dog")}
 	if err := os.WriteFile(h.cfg.Fence.Watchdog, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +114,7 @@ func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
 			cfg: Config{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
 			actions: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "actions"}, []string{"action", "result"}),
 		}
-		target := lease.Target{Engine: targetAddress, Dataset: "tank/x"}
+		target := lease.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}
 		deadman.Inherit([]lease.Armed{{Target: target, Deadline: 1}})
 		if l.fenced(target, errors.New("busy")); !l.fenceFailure().GetLasts() || l.fenceFailure().GetError() != "busy" {
 			t.Errorf("at first: %v", l.fenceFailure())

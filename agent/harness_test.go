@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/agent/conf"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/observe"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -293,8 +294,8 @@ func newHost(t *testing.T, p *plane, ca *identity.CA, name string) *host {
 	h.cfg = Config{
 		Name: name, DataDir: filepath.Join(dir, "data"), AvailabilityZone: "az-" + name, ControlPlane: p,
 		Advertise: free(t), ReportInterval: 500 * time.Millisecond,
-		Lease:  LeaseConfig{Duration: leaseDuration, Renew: leaseRenew, Margin: leaseMargin},
-		Pools:  []PoolConfig{{Name: "tank", Path: filepath.Join(dir, "tank"), Capacity: 1 << 30, ReplicationDomain: "d"}},
+		Lease:  conf.LeaseConfig{Duration: leaseDuration, Renew: leaseRenew, Margin: leaseMargin},
+		Pools:  []conf.PoolConfig{{Name: "tank", Path: filepath.Join(dir, "tank"), Capacity: 1 << 30, ReplicationDomain: "d"}},
 		Logger: logger(t),
 	}
 	h.cfg.Listen = h.cfg.Advertise

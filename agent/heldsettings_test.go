@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tarn/internal/config"
+	"tarn/agent/conf"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -20,10 +20,7 @@ func heldBy(t *testing.T, cfg Config) *heldSettings {
 }
 
 func TestSettingsWaitForReplicasToLeave(t *testing.T) {
-	cfg, err := config.Parse[Config](goodConfig)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cfg := Config{Name: "h1", AvailabilityZone: "az1", Pools: []conf.PoolConfig{{Name: "tank", ReplicationDomain: "d"}}}.Defaults()
 	cfg.DataDir, cfg.Logger = t.TempDir(), slog.New(slog.DiscardHandler)
 	before := heldBy(t, cfg)
 	before.registered(&tarnv1.Host{

@@ -11,8 +11,11 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"tarn/internal/config"
 	"testing"
+
+	"tarn/agent/conf"
+	"tarn/agent/helper"
+	"tarn/internal/config"
 )
 
 const ordinary = 65534 // nobody: any user that is not root
@@ -32,7 +35,7 @@ func (h *host) withHelper() {
 	if err := errors.Join(os.WriteFile(h.binary, program, 0o755), os.Chmod(h.dir, 0o755)); err != nil {
 		h.t.Fatal(err)
 	}
-	h.cfg.Helper = HelperConfig{Socket: filepath.Join(h.dir, "helper.sock"), User: strconv.Itoa(ordinary), DataDir: filepath.Join(h.dir, "helper")}
+	h.cfg.Helper = conf.HelperConfig{Socket: filepath.Join(h.dir, "helper.sock"), User: strconv.Itoa(ordinary), DataDir: filepath.Join(h.dir, "helper")}
 	h.own()
 	h.startHelper()
 }
@@ -56,7 +59,7 @@ func (h *host) startHelper() {
 	var log bytes.Buffer
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	go func() {
-		done <- RunHelper(ctx, cfg, HelperOptions{Deadman: []string{"/usr/bin/env", roleEnv + "=deadman", h.binary}})
+		done <- helper.Run(ctx, cfg, helper.Options{Deadman: []string{"/usr/bin/env", roleEnv + "=deadman", h.binary}})
 	}()
 	eventually(h.t, "helper", func() bool { return exists(cfg.Helper.Socket) })
 	h.t.Cleanup(func() {
@@ -93,14 +96,14 @@ func TestHelperConfigurationIsJudged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if os.Geteuid() == 0 {
-		if err := CheckHelperFile(file); err != nil {
+		if err := helper.CheckFile(file); err != nil {
 			t.Error(err)
 		}
 		if err := os.Chown(file, ordinary, -1); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := CheckHelperFile(file); err == nil {
+	if err := helper.CheckFile(file); err == nil {
 		t.Error("another user's file says what root does")
 	}
 	base := "name = \"a\"\ndata_dir = \"/d\"\nadvertise = \"127.0.0.1:1\"\njoin = [\"127.0.0.1:2\"]\navailability_zone = \"z\"\n"

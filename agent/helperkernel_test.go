@@ -14,6 +14,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -51,7 +53,7 @@ func TestUnprivilegedAgentExportsByTheKernel(t *testing.T) {
 	p.lease = 30 * time.Second // a slow machine renews it in time
 	h, _ := newZFSHost(t, p, ca)
 	h.cfg.Lease.Duration = p.lease
-	h.cfg.Export = ExportConfig{Server: exportKernel, AnyPort: true}
+	h.cfg.Export = conf.ExportConfig{Server: conf.ExportKernel, AnyPort: true}
 	h.withHelper()
 	share, replica := ids(t)
 	revision := uint64(2)
@@ -111,7 +113,7 @@ func TestUnprivilegedAgentExportsByTheKernel(t *testing.T) {
 		permits, err := os.ReadDir("/run/tarn-exports")
 		return err == nil && len(permits) == 0
 	})
-	if err := h.cfg.RemoveExports(t.Context()); err != nil { // as when the host leaves
+	if err := rootcmd.RemoveExports(t.Context(), h.cfg); err != nil { // as when the host leaves
 		t.Error(err)
 	}
 	if etab, err := os.ReadFile("/var/lib/nfs/etab"); err != nil || strings.Contains(string(etab), path) {

@@ -4,12 +4,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"tarn/agent/conf"
 )
 
 // TestHostIDAfterACrash: an older version made the file before it wrote it. An empty one
 // names no other host, and must not keep this one out.
 func TestHostIDAfterACrash(t *testing.T) {
-	path := filepath.Join(t.TempDir(), hostIDFile)
+	path := filepath.Join(t.TempDir(), conf.HostIDFile)
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

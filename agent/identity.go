@@ -12,12 +12,10 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/controlplane/identity"
 	"tarn/internal/durable"
 )
-
-// hostIDFile, in the data directory, binds the directory to one host id.
-const hostIDFile = "host_id"
 
 // loadIdentity loads the certificate, and checks that it has the agent role and matches the data
 // directory's host id. A new directory is bound to the certificate's id.
@@ -32,7 +30,7 @@ func loadIdentity(cfg Config) (*identity.Material, error) {
 	case cfg.Offsite.Enabled != (role == identity.RoleOffsite):
 		return nil, fmt.Errorf("certificate in %s is for role %s, and offsite.enabled is %t", cfg.PKIDir, role, cfg.Offsite.Enabled)
 	}
-	return material, checkHostID(filepath.Join(cfg.DataDir, hostIDFile), material.Identity().ID)
+	return material, checkHostID(filepath.Join(cfg.DataDir, conf.HostIDFile), material.Identity().ID)
 }
 
 func isHost(role identity.Role) bool {
@@ -58,9 +56,6 @@ func checkHostID(path, id string) error {
 	}
 	return nil
 }
-
-// ForgetHost removes the data directory's host id, so that the next certificate sets a new one.
-func ForgetHost(dataDir string) error { return os.RemoveAll(filepath.Join(dataDir, hostIDFile)) }
 
 // writeHostID writes the id atomically: a truncated id would lock this host out permanently.
 func writeHostID(path, id string) error {

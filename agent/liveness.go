@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/hostparts"
 	"tarn/agent/lease"
 	"tarn/internal/loop"
 )
@@ -46,8 +47,8 @@ func newLiveness(cfg Config) *liveness {
 		limits: map[string]time.Duration{
 			loopWatch:    l.Renew + roundSlack,
 			loopRenewals: 3*l.Renew + l.Margin + roundSlack,
-			loopFollow:   max(pollWait+pollGrace, callTimeout+loop.LongestBackoff) + roundSlack,
-			loopReports:  cfg.ReportInterval + callTimeout + roundSlack,
+			loopFollow:   max(pollWait+pollGrace, hostparts.CallTimeout+loop.LongestBackoff) + roundSlack,
+			loopReports:  cfg.ReportInterval + hostparts.CallTimeout + roundSlack,
 		},
 	}
 }

@@ -3,41 +3,21 @@ package agent
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
 	"time"
 
-	"tarn/agent/inventory"
-	"tarn/agent/naming"
-	"tarn/internal/asof"
+	"tarn/agent/conf"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
-// `tarn mark` runs inside a database's lock or a guest's freeze, so it waits for neither the agent nor the control plane.
-// The agent and the command communicate through two files in the agent's data directory.
-
-const (
-	// namesFile has the names of the shares that are active on this host, by id. A group's share stands for its members.
-	// For a tree whose root is a container it also has that dataset, by the id and rootSuffix.
-	namesFile  = "names.json"
-	rootSuffix = "/"
-	// markedFile is touched before each mark. For markedFor after that, the agent's lists of snapshots may lack it.
-	markedFile = "marked"
-	markedFor  = 10 * time.Minute
-)
-
-// noteNames keeps namesFile up to date until ctx ends.
+// noteNames keeps conf.NamesFile up to date until ctx ends.
 func (w *workers) noteNames(ctx context.Context) error {
-	for noted := w.cfg.shareNames(); ; _ = loop.Sleep(ctx, time.Second) {
+	for noted := w.cfg.ShareNames(); ; _ = loop.Sleep(ctx, time.Second) {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -45,9 +25,9 @@ func (w *workers) noteNames(ctx context.Context) error {
 		}
 		names := map[string]string{}
 		for _, as := range w.assignments() {
-			if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetMemberName() == "" && w.cfg.Storage == StorageZFS {
+			if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetMemberName() == "" && w.cfg.Storage == conf.StorageZFS {
 				if names[as.GetShareId()] = as.GetShareName(); as.GetContainer() != "" {
-					names[as.GetShareId()+rootSuffix] = as.GetContainer()
+					names[as.GetShareId()+conf.RootSuffix] = as.GetContainer()
 				}
 			}
 		}
@@ -55,7 +35,7 @@ func (w *workers) noteNames(ctx context.Context) error {
 			continue
 		}
 		text, _ := json.Marshal(names) // a map of strings always encodes
-		if err := durable.Replace(filepath.Join(w.cfg.DataDir, namesFile), text); err != nil {
+		if err := durable.Replace(filepath.Join(w.cfg.DataDir, conf.NamesFile), text); err != nil {
 			w.log.Warn("tarn mark finds new shares only by their datasets", "err", err)
 			continue
 		}
@@ -63,136 +43,13 @@ func (w *workers) noteNames(ctx context.Context) error {
 	}
 }
 
-func (c Config) shareNames() (names map[string]string) {
-	text, _ := os.ReadFile(filepath.Join(c.DataDir, namesFile)) // without it no share has a name
-	_ = json.Unmarshal(text, &names)
-	return names
-}
-
 // unlessMarked returns listed, a cache of snapshots, without its answers shortly after a mark. A transfer that was planned
 // with them could skip the marked state.
-func (c Config) unlessMarked(listed func(replicaID string) []zfs.Version) func(string) []zfs.Version {
+func unlessMarked(cfg Config, listed func(replicaID string) []zfs.Version) func(string) []zfs.Version {
 	return func(replicaID string) []zfs.Version {
-		if info, err := os.Stat(filepath.Join(c.DataDir, markedFile)); err == nil && time.Since(info.ModTime()).Abs() < markedFor {
+		if info, err := os.Stat(filepath.Join(cfg.DataDir, conf.MarkedFile)); err == nil && time.Since(info.ModTime()).Abs() < conf.MarkedFor {
 			return nil
 		}
 		return listed(replicaID)
 	}
-}
-
-// ErrNotActive is the error of Mark for a name of which this host has no active replica.
-var ErrNotActive = errors.New("no active replica on this host")
-
-// Mark snapshots shares, members and trees of one pool at one instant, and returns the snapshots. Each name is that of a
-// dataset, or the name or id of a share. It requires root.
-func Mark(ctx context.Context, cfg Config, names []string) (snapshots []string, err error) {
-	storage, err := rootStorage(cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer storage.Close() //nolint:errcheck // its commands have ended
-	datasets, err := cfg.toMark(ctx, storage, names)
-	if err == nil {
-		err = cfg.announceMark()
-	}
-	for _, d := range datasets {
-		if d.Volume && err == nil {
-			err = zfs.FlushVolume(d.Name)
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	if snapshots, err = markOnce(ctx, storage, datasets); errors.Is(err, zfs.ErrExists) && loop.Sleep(ctx, time.Second) == nil { // names have whole seconds
-		return markOnce(ctx, storage, datasets)
-	}
-	return snapshots, err
-}
-
-func (c Config) announceMark() error {
-	dir, err := os.OpenRoot(c.DataDir) // it belongs to the agent's user
-	if err != nil {
-		return err
-	}
-	defer dir.Close()          //nolint:errcheck // nothing is written through it
-	_ = dir.Remove(markedFile) // creating it reports the failure
-	file, err := dir.OpenFile(markedFile, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
-	if errors.Is(err, os.ErrExist) { // another mark has just made it
-		return nil
-	} else if err != nil {
-		return err
-	}
-	if info, err := dir.Stat("."); err == nil {
-		owner, _ := info.Sys().(*syscall.Stat_t)
-		_ = file.Chown(int(owner.Uid), int(owner.Gid)) // the agent only reads its time
-	}
-	return file.Close()
-}
-
-func markOnce(ctx context.Context, storage Storage, datasets []zfs.Dataset) (snapshots []string, err error) {
-	name := naming.Marked(time.Now())
-	for _, d := range datasets {
-		snapshots = append(snapshots, d.Name+"@"+name)
-	}
-	if err = storage.Snapshot(ctx, snapshots...); !errors.Is(err, zfs.ErrUnsupported) {
-		return snapshots, err
-	}
-	for _, snapshot := range snapshots { // zfs-fuse takes one at a time
-		if err := storage.Snapshot(ctx, snapshot); err != nil {
-			return nil, err
-		}
-	}
-	return snapshots, nil
-}
-
-// toMark returns the datasets of the active replicas that the names stand for, sorted.
-func (c Config) toMark(ctx context.Context, storage Storage, names []string) ([]zfs.Dataset, error) {
-	var active []zfs.Dataset
-	for _, p := range c.Pools {
-		list, _ := storage.Datasets(ctx, p.Name) // a pool that is away has none
-		active = append(active, slices.DeleteFunc(list, func(d zfs.Dataset) bool { return inventory.MarksOf(d).Role != inventory.RolePrimary })...)
-	}
-	chosen, shares := map[string]zfs.Dataset{}, c.shareNames()
-	for _, name := range names {
-		found, err := named(active, shares, strings.TrimSuffix(name, "/"))
-		if err != nil {
-			return nil, err
-		}
-		for _, d := range found {
-			chosen[d.Name] = d
-		}
-	}
-	return slices.SortedFunc(maps.Values(chosen), func(a, b zfs.Dataset) int { return strings.Compare(a.Name, b.Name) }), nil
-}
-
-// named returns the active datasets at and below a dataset, or else those of a share or of a member and all below it.
-func named(active []zfs.Dataset, shares map[string]string, name string) ([]zfs.Dataset, error) {
-	those := func(keep func(zfs.Dataset) bool) []zfs.Dataset {
-		return slices.DeleteFunc(slices.Clone(active), func(d zfs.Dataset) bool { return !keep(d) })
-	}
-	if found := those(func(d zfs.Dataset) bool { return asof.Within(d.Name, name) }); len(found) > 0 {
-		top := found[0] // a backup may have other shares below it
-		return slices.DeleteFunc(found, func(d zfs.Dataset) bool {
-			return top.Name == name && d.Name != name && inventory.TreeOf(d) != inventory.TreeOf(top)
-		}), nil
-	}
-	share, member, isMember := strings.Cut(name, "/")
-	ids := slices.DeleteFunc(slices.Collect(maps.Keys(shares)), func(id string) bool { return shares[id] != share && id != share || strings.HasSuffix(id, rootSuffix) })
-	if len(ids) > 1 {
-		return nil, fmt.Errorf("several shares are named %q: give the dataset or the id", share)
-	}
-	found := those(func(d zfs.Dataset) bool {
-		return len(ids) == 1 && (inventory.MarksOf(d).Share == ids[0] || inventory.TreeOf(d) == ids[0])
-	})
-	if isMember && len(found) > 0 {
-		root := shares[ids[0]+rootSuffix]
-		if i := slices.IndexFunc(found, func(d zfs.Dataset) bool { return inventory.MarksOf(d).Share == ids[0] }); root == "" && i >= 0 {
-			root = found[i].Name
-		}
-		found = slices.DeleteFunc(found, func(d zfs.Dataset) bool { return !asof.Within(d.Name, root+"/"+member) })
-	}
-	if len(found) > 0 {
-		return found, nil
-	}
-	return nil, fmt.Errorf("%s has %w", name, ErrNotActive)
 }

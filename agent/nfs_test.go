@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -30,7 +31,7 @@ func TestStoppedAgentConfirmsNoWritesOverNFS(t *testing.T) {
 	testenv.Programs(t, "nfs-cp")
 	p, ca := newPlane(), newCA(t)
 	h := newHost(t, p, ca, "a")
-	h.cfg.Export = ExportConfig{Server: exportEmbedded, Listen: free(t), AnyPort: true}
+	h.cfg.Export = conf.ExportConfig{Server: conf.ExportEmbedded, Listen: free(t), AnyPort: true}
 	share, replica := ids(t)
 	as := active(share, replica, 1)
 	as.Exports.Squash = tarnv1.Squash_SQUASH_NONE

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -21,22 +20,6 @@ const (
 	portTimeout = 3 * time.Second
 	portTries   = 3
 )
-
-// NFSAddress returns the host:port at which clients reach the host's NFS server. It is "" without a server, and for a
-// Ganesha that the agent does not run, whose port is unknown.
-func (c Config) NFSAddress() string {
-	listen, err := netip.ParseAddrPort(c.Export.Listen)
-	switch {
-	case c.Export.Server == exportKernel:
-		return net.JoinHostPort(c.ExportHost, nfsPort)
-	case c.Export.Server == exportNone || err != nil:
-		return ""
-	case listen.Addr().IsUnspecified():
-		_, port, _ := net.SplitHostPort(c.Export.Listen)
-		return net.JoinHostPort(c.ExportHost, port)
-	}
-	return c.Export.Listen
-}
 
 // nfsPorts tries the NFS ports of the hosts that could take this host's shares over. A firewall there would otherwise
 // show only at the failover.

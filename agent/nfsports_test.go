@@ -54,17 +54,3 @@ func TestClosedNFSPortsOfCopies(t *testing.T) {
 		after(portEvery)
 	})
 }
-
-func TestNFSAddress(t *testing.T) {
-	for export, want := range map[ExportConfig]string{
-		{Server: exportKernel}:                             "s1:2049",
-		{Server: exportGanesha, Listen: "[::]:12049"}:      "s1:12049",
-		{Server: exportEmbedded, Listen: "192.0.2.1:2049"}: "192.0.2.1:2049",
-		{Server: exportGanesha}:                            "",
-		{Server: exportNone, Listen: "0.0.0.0:2049"}:       "",
-	} {
-		if got := (Config{ExportHost: "s1", Export: export}).NFSAddress(); got != want {
-			t.Errorf("%+v: %q, want %q", export, got, want)
-		}
-	}
-}

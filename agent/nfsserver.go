@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/conf"
 	"tarn/agent/export"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -39,9 +40,6 @@ const (
 	serverTries = 2
 )
 
-// nfsPort is the standard NFS port, which is probed unless export.listen is set.
-const nfsPort = "2049"
-
 func newNFSServer(cfg Config, workers *workers, news signal) *nfsServer {
 	return &nfsServer{ask: newNFSProbe(cfg), workers: workers, news: news, log: cfg.Logger}
 }
@@ -49,18 +47,18 @@ func newNFSServer(cfg Config, workers *workers, news signal) *nfsServer {
 // newNFSProbe returns a function that probes the NFS server of cfg, or nil if none is configured.
 func newNFSProbe(cfg Config) func(context.Context) error {
 	e, version := cfg.Export, uint32(4)
-	if e.Server == exportNone {
+	if e.Server == conf.ExportNone {
 		return nil
 	}
-	if e.Server == exportEmbedded {
+	if e.Server == conf.ExportEmbedded {
 		version = 3
 	}
 	return func(ctx context.Context) error {
-		err := export.Ask(ctx, cmp.Or(e.Listen, net.JoinHostPort("127.0.0.1", nfsPort)), version)
+		err := export.Ask(ctx, cmp.Or(e.Listen, net.JoinHostPort("127.0.0.1", conf.NFSPort)), version)
 		if err != nil && e.Listen == "" { // it may listen only on the address that clients are given
-			err = export.Ask(ctx, net.JoinHostPort(cfg.ExportHost, nfsPort), version)
+			err = export.Ask(ctx, net.JoinHostPort(cfg.ExportHost, conf.NFSPort), version)
 		}
-		if e.Server == exportGanesha && e.Listen == "" && errors.Is(err, syscall.ECONNREFUSED) {
+		if e.Server == conf.ExportGanesha && e.Listen == "" && errors.Is(err, syscall.ECONNREFUSED) {
 			return nil // an externally managed Ganesha may use another port, unknown to the agent
 		}
 		return err

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/conf"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -15,7 +16,7 @@ import (
 func TestHungNFSServerIsNoticed(t *testing.T) {
 	p := newPlane()
 	h := newHost(t, p, newCA(t), "a")
-	h.cfg.Export = ExportConfig{Server: exportEmbedded, Listen: free(t), AnyPort: false}
+	h.cfg.Export = conf.ExportConfig{Server: conf.ExportEmbedded, Listen: free(t), AnyPort: false}
 	share, replica := ids(t)
 	h.assign(active(share, replica, 1))
 	h.start()

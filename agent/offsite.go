@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -18,67 +17,8 @@ import (
 	"tarn/agent/offsite"
 	"tarn/agent/place"
 	"tarn/controlplane/client"
-	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// OffsiteConfig configures a host that only keeps copies (docs/use/offsite.md).
-type OffsiteConfig struct {
-	// Enabled must be true exactly if the host's certificate has the role offsite.
-	Enabled bool `toml:"enabled"`
-	// Hold is how long an order of the cluster waits before it destroys anything. Default 30 days.
-	Hold Span `toml:"hold"`
-	// Silence is how long the cluster may be silent before the host sends a notification. Default 3 days.
-	Silence Span `toml:"silence"`
-}
-
-// Span is a duration that may be written in days, as in "30d".
-type Span time.Duration
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (s *Span) UnmarshalText(text []byte) error {
-	d, err := extraspec.ParseAge(strings.ToLower(strings.TrimSpace(string(text))))
-	if err != nil {
-		return fmt.Errorf("%q is no time such as 30d or 12h: %w", text, err)
-	}
-	*s = Span(d)
-	return nil
-}
-
-func (o OffsiteConfig) defaults() OffsiteConfig {
-	const day = Span(24 * time.Hour)
-	return OffsiteConfig{Enabled: o.Enabled, Hold: cmp.Or(o.Hold, 30*day), Silence: cmp.Or(o.Silence, 3*day)}
-}
-
-func (c Config) offsiteDir() string { return filepath.Join(c.DataDir, "offsite") }
-
-// PaceDir is the directory of the locks with which replicas that may be away keep their pools from being ejected.
-func (c Config) PaceDir() string {
-	if c.Offsite.Enabled {
-		return c.offsiteDir()
-	}
-	return c.DataDir
-}
-
-// OffsiteLedger reads the records of an off-site host.
-func OffsiteLedger(cfg Config) (*offsite.Ledger, error) { return offsite.ReadLedger(cfg.offsiteDir()) }
-
-// OpenOffsite gives root the copies on an off-site host. Call done afterwards.
-func OpenOffsite(cfg Config) (local offsite.Local, done func() error, err error) {
-	local.Dir = cfg.offsiteDir()
-	for _, p := range cfg.Pools {
-		local.Roots = append(local.Roots, cfg.root(p.Name))
-	}
-	if local.Ledger, err = offsite.ReadLedger(local.Dir); err != nil {
-		return local, nil, err
-	}
-	storage, err := rootStorage(cfg)
-	if err != nil {
-		return local, nil, err
-	}
-	local.Engine = storage
-	return local, storage.Close, nil
-}
 
 const (
 	// clockJump is the largest step of the wall clock that a running off-site agent accepts.
@@ -106,7 +46,7 @@ func newOffsiteHost(cfg Config, peers *peers, workers *workers) (*offsiteHost, e
 		return nil, nil
 	}
 	guard, err := offsite.Open(offsite.Config{
-		Dir: cfg.offsiteDir(), Hold: time.Duration(cfg.Offsite.Hold), Silence: time.Duration(cfg.Offsite.Silence), Report: workers.report, Logger: cfg.Logger,
+		Dir: cfg.OffsiteDir(), Hold: time.Duration(cfg.Offsite.Hold), Silence: time.Duration(cfg.Offsite.Silence), Report: workers.report, Logger: cfg.Logger,
 	})
 	return &offsiteHost{Guard: guard, cfg: cfg, peers: peers, started: time.Now()}, err
 }
@@ -198,7 +138,7 @@ const maxCopiesAnswer = 3 << 20
 
 // listCopies returns the datasets with states of shares on one pool or on all, except for the active replicas.
 func (e *examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (out *tarnv1.CopiesAnswer, err error) {
-	local := offsite.Local{Dir: e.cfg.offsiteDir(), Engine: e.storage}
+	local := offsite.Local{Dir: e.cfg.OffsiteDir(), Engine: e.storage}
 	for _, p := range e.cfg.Pools {
 		if q.GetPool() == "" || q.GetPool() == p.Name {
 			local.Roots = append(local.Roots, p.Name)

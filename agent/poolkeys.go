@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"tarn/agent/conf"
 	"tarn/internal/extraspec"
 	"tarn/zfs"
 )
@@ -19,7 +20,7 @@ type poolKey struct {
 }
 
 // look reads the base of a pool.
-func (k *poolKeys) look(ctx context.Context, storage Storage, able zfs.Capabilities, pool, base string) error {
+func (k *poolKeys) look(ctx context.Context, storage conf.Storage, able zfs.Capabilities, pool, base string) error {
 	if able.Engine != "openzfs" { // no other has encrypted pools
 		return nil
 	}

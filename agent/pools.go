@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"tarn/agent/cadence"
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/place"
 	"tarn/agent/pools"
@@ -38,16 +40,16 @@ type hostPools struct {
 	news, again signal
 }
 
-func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
+func newHostPools(cfg Config, storage *hostStorage, exports hostparts.Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
 	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, rooms: map[string]*pools.Room{}, board: stream.NewBoard()}
 	p.clocks, p.inventories = retention.NewClocks(), map[string]*inventory.Pool{}
-	names := cfg.poolNames()
+	names := cfg.PoolNames()
 	for _, pool := range names {
 		if err := p.add(cfg, storage, pool); err != nil {
 			return nil, err
 		}
 	}
-	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
+	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: hostparts.OpenTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
 	p.orphans.Yield = func(ctx context.Context) { workers.awaitPromotions(ctx, sweepPatience) }
 	if len(cfg.Interfaces) > 0 {
 		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
@@ -75,7 +77,7 @@ func (p *hostPools) damageOf(dataset string) error {
 
 // add sets up the inventory of one pool, and the tasks that read it.
 func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err error) {
-	seen := inventory.New(storage.Storage, cfg.root(pool))
+	seen := inventory.New(storage.Storage, cfg.Root(pool))
 	p.inventories[pool] = seen
 	p.properties = append(p.properties, &pools.Properties{
 		Inventory: seen, Set: storage.Set, Log: cfg.Logger,
@@ -89,7 +91,7 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err erro
 		return list
 	}}
 	p.cadences[pool], err = cadence.New(cadence.Config{
-		Engine: storage, Inventory: seen, Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool), CheapCalls: cfg.Storage == StorageDir,
+		Engine: storage, Inventory: seen, Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool), CheapCalls: cfg.Storage == conf.StorageDir,
 		Flush: func(ctx context.Context) error {
 			return p.orphans.Places.Do(ctx, place.Flush, place.Place{Dataset: pool})
 		},
@@ -150,7 +152,7 @@ func (p *preparer) prepare(ctx context.Context, pool string) error {
 	if err != nil {
 		return fmt.Errorf("ask storage for its capabilities: %w", err)
 	}
-	root := p.cfg.root(pool)
+	root := p.cfg.Root(pool)
 	err = p.storage.Create(ctx, root, p.properties(pool), true)
 	if errors.Is(err, zfs.ErrExists) {
 		err = p.setMissingProperties(ctx, root, p.properties(pool))
@@ -191,14 +193,14 @@ func (p *preparer) setMissingProperties(ctx context.Context, root string, want m
 // files grant no privileges on the host; on clients, their own mount options decide that.
 func (p *preparer) properties(pool string) map[string]string {
 	props := map[string]string{zfs.PropCanMount: "off"}
-	if p.cfg.Storage == StorageDir {
+	if p.cfg.Storage == conf.StorageDir {
 		return props
 	}
 	for _, name := range []string{zfs.PropShareNFS, zfs.PropSetuid, zfs.PropDevices} {
 		props[name] = "off"
 	}
 	props[zfs.PropReadOnly], props[zfs.PropSystemdIgnore] = "on", "on"
-	if c, _ := p.cfg.pool(pool); c.Mountpoint != "" {
+	if c, _ := p.cfg.Pool(pool); c.Mountpoint != "" {
 		props[zfs.PropMountpoint] = filepath.Clean(c.Mountpoint)
 	}
 	return props

@@ -17,6 +17,8 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"tarn/agent/conf"
+	"tarn/agent/deadman"
 	"tarn/controlplane/identity"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -50,13 +52,13 @@ func deadmanProcess(args []string) error {
 		within, args = append(within, strings.TrimPrefix(args[0], "--within=")), args[1:]
 	}
 	if len(within) > 0 {
-		return RunDeadmanWithin(args[0], within, slog.New(slog.DiscardHandler))
+		return deadman.RunWithin(args[0], within, slog.New(slog.DiscardHandler))
 	}
-	return RunDeadman(args[0], slog.New(slog.DiscardHandler))
+	return deadman.Run(args[0], slog.New(slog.DiscardHandler))
 }
 
 func agentProcess(config string) int {
-	cfg, err := LoadConfig(config)
+	cfg, err := conf.Load(config)
 	if err == nil {
 		cfg.DeadmanCommand = []string{"/usr/bin/env", roleEnv + "=deadman", "/proc/self/exe"}
 		if exe, err := os.Executable(); err == nil {
@@ -109,8 +111,8 @@ func (h *host) spawn(join string) *exec.Cmd {
 	if e := h.cfg.Export; e.Server != "" {
 		config["export"] = map[string]any{"server": e.Server, "listen": e.Listen, "any_port": e.AnyPort}
 	}
-	if h.cfg.Storage == StorageZFS {
-		config["storage"], config["pool"] = StorageZFS, []map[string]any{{"name": h.cfg.Pools[0].Name, "mountpoint": h.cfg.Pools[0].Mountpoint}}
+	if h.cfg.Storage == conf.StorageZFS {
+		config["storage"], config["pool"] = conf.StorageZFS, []map[string]any{{"name": h.cfg.Pools[0].Name, "mountpoint": h.cfg.Pools[0].Mountpoint}}
 	}
 	if c := h.cfg.Helper; c.Socket != "" {
 		config["helper"] = map[string]any{"socket": c.Socket, "user": c.User, "data_dir": c.DataDir}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/divergent"
 	"tarn/agent/pools"
 	"tarn/internal/loop"
@@ -16,7 +17,7 @@ import (
 // purger destroys divergent copies.
 type purger struct {
 	cfg     Config
-	storage Storage
+	storage conf.Storage
 	orphans *pools.Orphans
 	workers *workers
 }
@@ -25,10 +26,10 @@ type purger struct {
 // configured here, because the copy may still exist on that pool.
 func (p *purger) purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 	pool, _, _ := strings.Cut(o.GetDataset(), "/")
-	if _, here := p.cfg.pool(pool); !here {
+	if _, here := p.cfg.Pool(pool); !here {
 		return fmt.Errorf("purge %s: this host has no pool %q", o.GetDataset(), pool)
 	}
-	if err := divergent.New(p.storage, p.cfg.root(pool)).Purge(ctx, o); err != nil {
+	if err := divergent.New(p.storage, p.cfg.Root(pool)).Purge(ctx, o); err != nil {
 		return err
 	}
 	p.awaitUnlisted(ctx, o)

@@ -12,8 +12,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/conf"
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
+	"tarn/agent/hostparts"
 	"tarn/agent/pools"
 	"tarn/internal/config"
 	"tarn/internal/extraspec"
@@ -36,7 +38,7 @@ type registration struct {
 	held     *heldSettings
 	able     *prometheus.GaugeVec // metric of the storage's capabilities
 	exports  map[string]string    // capabilities of the NFS server at startup
-	server   Exporter
+	server   hostparts.Exporter
 	network  map[string]string // network capabilities last registered
 	mirrors  *mirrors
 	mirrored string // the value of writableFeature that was last registered
@@ -77,7 +79,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 
 // describePool combines a pool's configuration with its observed status. A pool without a status is
 // described as unavailable.
-func describePool(p PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
+func describePool(p conf.PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
 	pool := &tarnv1.Pool{
 		Name: p.Name, FormerName: p.FormerName, AvailabilityZone: p.AvailabilityZone, ReplicationDomain: p.ReplicationDomain,
 		TotalCapacityGib: float64(status.Size) / gib, FreeCapacityGib: float64(status.Free) / gib,
@@ -162,9 +164,9 @@ const (
 
 func exportFeatures(server string) map[string]string {
 	switch server {
-	case exportNone:
+	case conf.ExportNone:
 		return nil
-	case exportKernel:
+	case conf.ExportKernel:
 		serves, moves := export.KernelServes(export.KernelConfig{})
 		return map[string]string{serverFeature: strconv.FormatBool(serves), openFilesFeature: strconv.FormatBool(moves)}
 	}
@@ -235,7 +237,7 @@ func (r *registration) register(ctx context.Context, attempt func()) error {
 	}
 	for failures := 0; ; failures++ {
 		attempt()
-		resp, err := call(ctx, r.control, "Register", callTimeout, r.control.Register, &tarnv1.RegisterRequest{Host: host})
+		resp, err := call(ctx, r.control, "Register", hostparts.CallTimeout, r.control.Register, &tarnv1.RegisterRequest{Host: host})
 		if r.control.registered.Load() == 0 { // once registered, lease renewals detect a rejection
 			r.lease.endStandingIfRejected(ctx, err)
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/hostparts"
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
 	"tarn/internal/sysdisk"
@@ -111,7 +112,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	}
 	r.pools.orphans.Tell(req)
 	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
-	resp, err := call(ctx, r.control, "Report", callTimeout, r.control.Report, r.encodable(req))
+	resp, err := call(ctx, r.control, "Report", hostparts.CallTimeout, r.control.Report, r.encodable(req))
 	if err != nil {
 		if _, unfit := proto.Marshal(req); unfit != nil {
 			r.mends = true

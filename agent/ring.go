@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/hostparts"
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
@@ -149,7 +150,7 @@ func newRing(cfg Config, peers *peers, storage *hostStorage, registry *prometheu
 	if len(keys) == 0 {
 		return nil, errors.New("gossip.bind needs a key in " + cfg.Gossip.KeyFile)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), hostparts.CallTimeout)
 	defer cancel()
 	p := &ringPart{
 		file: file, revoked: peers.Check, control: peers.control, members: counters.GossipMembers, news: news, log: cfg.Logger,

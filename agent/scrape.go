@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"tarn/agent/hostparts"
 	"tarn/agent/pools"
 	"tarn/metrics"
 )
@@ -16,7 +17,7 @@ func (a *Agent) local() metrics.Local {
 		DeadmanUp: a.lease.deadman != nil && a.lease.deadman.Up(),
 	}
 	view := a.localView()
-	l.WithoutLeader, l.SharesByRight = view.WithoutLeader.Seconds(), map[string]int{string(Stopped): 0, string(ByLease): 0, string(ByPledges): 0, string(Standing): 0}
+	l.WithoutLeader, l.SharesByRight = view.WithoutLeader.Seconds(), map[string]int{string(hostparts.Stopped): 0, string(hostparts.ByLease): 0, string(hostparts.ByPledges): 0, string(hostparts.Standing): 0}
 	for _, s := range view.Shares {
 		l.SharesByRight[string(s.Right)]++
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"tarn/agent/conf"
 	"tarn/metrics"
 	"tarn/zfs"
 )
@@ -15,9 +16,9 @@ import (
 // TestEnginesCountTheirOperations holds the released labels. A name that no dataset can have
 // fails each operation before it needs ZFS.
 func TestEnginesCountTheirOperations(t *testing.T) {
-	for _, engine := range []string{StorageDir, StorageZFS} {
+	for _, engine := range []string{conf.StorageDir, conf.StorageZFS} {
 		counters := metrics.NewAgent(prometheus.NewRegistry())
-		cfg := Config{Storage: engine, Pools: []PoolConfig{{Name: "tank", Path: t.TempDir()}}, Logger: slog.New(slog.DiscardHandler)}
+		cfg := Config{Storage: engine, Pools: []conf.PoolConfig{{Name: "tank", Path: t.TempDir()}}, Logger: slog.New(slog.DiscardHandler)}
 		s, err := openStorage(cfg, counters)
 		if err != nil {
 			t.Fatal(err)
@@ -39,7 +40,7 @@ func TestEnginesCountTheirOperations(t *testing.T) {
 				t.Errorf("%s: %s is counted %v times as failed, with the error %v", engine, op, n, err)
 			}
 		}
-		if engine != StorageDir {
+		if engine != conf.StorageDir {
 			continue
 		}
 		// The embedded storage lists a dataset to find a name.

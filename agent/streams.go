@@ -29,9 +29,9 @@ func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools
 	workers := lease.workers
 	s = &streams{cfg: cfg, peers: peers, live: live, workers: workers}
 	if plain := cfg.Stream; plain.PlainListen != "" {
-		cfg.Logger.Warn("streams to trusted networks leave without TLS", "networks", plain.networks())
+		cfg.Logger.Warn("streams to trusted networks leave without TLS", "networks", plain.Networks())
 		s.door, err = stream.NewDoor(stream.PlainConfig{
-			Listen: plain.PlainListen, Advertise: plain.PlainAdvertise, Networks: plain.networks(), Smallest: 1 << 20, Logger: cfg.Logger,
+			Listen: plain.PlainListen, Advertise: plain.PlainAdvertise, Networks: plain.Networks(), Smallest: 1 << 20, Logger: cfg.Logger,
 		})
 		if err != nil {
 			return nil, err
@@ -42,7 +42,7 @@ func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools
 	}
 	s.server, err = stream.NewServer(stream.Config{
 		Engine: storage, Board: pools.board, PeerID: peers.hostID, Logger: cfg.Logger, Door: s.door, Tickets: &lease.tickets,
-		Authorize: lease.authorize, Listed: cfg.unlessMarked(pools.listed), Can: storage.streamFlags,
+		Authorize: lease.authorize, Listed: unlessMarked(cfg, pools.listed), Can: storage.streamFlags,
 		StallTimeout: cfg.Stream.StallTimeout, MaxStreams: cfg.Stream.MaxStreams,
 		Sent: func(share, replica string, n int64) {
 			counters.TransferBytes.WithLabelValues(share, replica, "send").Add(float64(n))

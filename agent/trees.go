@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/place"
@@ -33,7 +34,7 @@ const (
 // trees surveys the trees of the share groups that this host owns.
 type trees struct {
 	cfg     Config
-	storage Storage
+	storage conf.Storage
 	workers *workers
 	places  home.Places
 	pools   map[string]*inventory.Pool // by name
@@ -211,7 +212,7 @@ func (t *trees) follow(in tree.Input, survey *tarnv1.TreeSurvey, unseen []string
 func (t *trees) input(root string, settings *tarnv1.Tree) tree.Input {
 	pool, _, _ := strings.Cut(root, "/")
 	return tree.Input{
-		Root: root, Base: t.cfg.root(pool), Tree: settings, Members: map[string]tree.Member{},
+		Root: root, Base: t.cfg.Root(pool), Tree: settings, Members: map[string]tree.Member{},
 		Assigned: func(id string) bool { return t.workers.assignment(id) != nil },
 	}
 }

@@ -42,7 +42,7 @@ func (a *Agent) dismissExcept(ctx context.Context, assignments func() []*tarnv1.
 	all, err := a.exports.List(ctx)
 	current := assignments() // after the list, so that they cover all its exports
 	for _, e := range all {
-		if e.Waits && !slices.ContainsFunc(current, func(as *tarnv1.Assignment) bool { return a.cfg.servesAgain(as, e) }) {
+		if e.Waits && !slices.ContainsFunc(current, func(as *tarnv1.Assignment) bool { return servesAgain(a.cfg, as, e) }) {
 			err = errors.Join(err, a.exports.Dismiss(ctx, e.FSID))
 		}
 	}
@@ -50,13 +50,13 @@ func (a *Agent) dismissExcept(ctx context.Context, assignments func() []*tarnv1.
 }
 
 // servesAgain reports whether an assignment may put a waiting export back in force. A promotion may yet be cancelled.
-func (c Config) servesAgain(as *tarnv1.Assignment, e export.Export) bool {
+func servesAgain(cfg Config, as *tarnv1.Assignment, e export.Export) bool {
 	same := as.GetExports().GetFsid() == e.FSID
 	switch as.GetRole() {
 	case tarnv1.Role_ROLE_ACTIVE, tarnv1.Role_ROLE_SECONDARY:
 		return same && hasClients(as.GetExports())
 	case tarnv1.Role_ROLE_FENCED:
-		return same || c.dataset(as) == e.Source
+		return same || cfg.Dataset(as) == e.Source
 	}
 	return false
 }

@@ -24,7 +24,7 @@ func TestClientsWaitOnlyForAnExportThatMayReturn(t *testing.T) {
 		"another share":         {tarnv1.Role_ROLE_ACTIVE, &tarnv1.Exports{Fsid: "other", Rules: rules}, false},
 	} {
 		as := &tarnv1.Assignment{Role: c.role, Exports: c.exports}
-		if waits := (Config{}).servesAgain(as, export.Export{FSID: fsid, Waits: true}); waits != c.waits {
+		if waits := servesAgain((Config{}), as, export.Export{FSID: fsid, Waits: true}); waits != c.waits {
 			t.Errorf("%s: its clients wait: %v", name, waits)
 		}
 	}

@@ -108,12 +108,12 @@ func (w *workers) apply(change assigned.Change) {
 	defer w.mu.Unlock()
 	datasets := make(map[string]string, len(change.After))
 	for _, a := range change.After {
-		datasets[a.GetReplicaId()] = w.cfg.dataset(a)
+		datasets[a.GetReplicaId()] = w.cfg.Dataset(a)
 	}
 	for _, a := range change.Before {
 		id, u := a.GetReplicaId(), w.units[a.GetReplicaId()]
 		// A replica that was renamed, or moved to another pool of this host, needs a new worker.
-		if u != nil && datasets[id] != w.cfg.dataset(a) {
+		if u != nil && datasets[id] != w.cfg.Dataset(a) {
 			w.leaving[id] = append(w.leaving[id], u)
 			delete(w.units, id)
 			u.stop()
@@ -371,7 +371,7 @@ func (w *workers) exportedByHost(r *tarnv1.ReplicaReport) bool {
 func (w *workers) Datasets() map[string]bool {
 	names := map[string]bool{}
 	for _, as := range w.assignments() {
-		names[w.cfg.belowBase(as)] = true
+		names[w.cfg.BelowBase(as)] = true
 	}
 	return names
 }
@@ -380,7 +380,7 @@ func (w *workers) Datasets() map[string]bool {
 func (w *workers) Tended(dataset string) bool {
 	pool, _, _ := strings.Cut(dataset, "/")
 	as := w.assignment(path.Base(dataset))
-	return as != nil && w.cfg.belowBase(as) == dataset || w.isLeaving(path.Base(dataset), pool)
+	return as != nil && w.cfg.BelowBase(as) == dataset || w.isLeaving(path.Base(dataset), pool)
 }
 
 // Revision implements pools.Replicas.

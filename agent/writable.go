@@ -1,83 +1,23 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"net/netip"
-	"strconv"
-	"strings"
 	"time"
 
-	"tarn/agent/gluster"
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/agent/mirror"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
-	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
-// EngineGlusterFS is the only value of writable.engine.
-const EngineGlusterFS = "glusterfs"
-
 // writableFeature is the host's capability that is "true", or else says why its pools take no writable
 // shares.
 const writableFeature = "writable_replication"
-
-// WritableConfig enables shares of replication_type writable, which is experimental.
-type WritableConfig struct {
-	// Engine mirrors the writes: "glusterfs". Default: none, so that the host takes no such shares.
-	Engine string `toml:"engine"`
-	// Listen is the IP address of the replicas' NFS servers. Default 0.0.0.0.
-	Listen string `toml:"listen"`
-	// Ports is the range of their ports, one for each replica. Default 20490-20999.
-	Ports string `toml:"ports"`
-}
-
-func (w WritableConfig) defaults() WritableConfig {
-	w.Listen, w.Ports = cmp.Or(w.Listen, "0.0.0.0"), cmp.Or(w.Ports, "20490-20999")
-	return w
-}
-
-// ports parses Ports. A single port is a range, too.
-func (w WritableConfig) ports() (first, last uint16, ok bool) {
-	from, to, _ := strings.Cut(w.Ports, "-")
-	a, errFirst := strconv.ParseUint(strings.TrimSpace(from), 10, 16)
-	b, errLast := strconv.ParseUint(strings.TrimSpace(cmp.Or(to, from)), 10, 16)
-	return uint16(a), uint16(b), errFirst == nil && errLast == nil && 0 < a && a <= b
-}
-
-func (w WritableConfig) validate(v *config.Problems) {
-	v.Check(w.Engine == "" || w.Engine == EngineGlusterFS, "writable.engine is %q; the only engine is %q", w.Engine, EngineGlusterFS)
-	_, err := netip.ParseAddr(w.Listen)
-	v.Check(err == nil, "writable.listen is %q, an IP address without a port is needed", w.Listen)
-	_, _, ok := w.ports()
-	v.Check(ok, "writable.ports is %q, a range such as \"20490-20999\" is needed", w.Ports)
-}
-
-var errNoEngine = errors.New("needs [writable] engine = \"glusterfs\" in agent.toml: apt install glusterfs-server nfs-ganesha-gluster; tarn setup --writable")
-
-// CheckWritable returns an error, with its remedy, unless the engine of writable shares is configured
-// and can run. It needs root's rights.
-func (c Config) CheckWritable(ctx context.Context) error {
-	if c.Writable.Engine == "" {
-		return errNoEngine
-	}
-	return gluster.Check(ctx)
-}
-
-// openEngine creates the engine in this process. dataDir is that of the agent or of the helper.
-func openEngine(cfg Config, dataDir string, dial mirror.Dialer, log *slog.Logger) (*gluster.Engine, error) {
-	first, last, _ := cfg.Writable.ports()
-	listen, _ := netip.ParseAddr(cfg.Writable.Listen) // Validate has checked both
-	return gluster.New(gluster.Config{
-		DataDir: dataDir, ExportHost: cfg.ExportHost, Listen: listen, FirstPort: first, LastPort: last, AnyPort: cfg.Export.AnyPort,
-		Interfaces: cfg.Interfaces, Clock: cfg.Clock, Dial: dial, Logger: log,
-	})
-}
 
 // mirrors is the agent's part of writable replication.
 type mirrors struct {
@@ -97,7 +37,7 @@ func newMirrors(cfg Config, storage *hostStorage, peers *peers) (*mirrors, error
 		m.engine = privsep.Mirror{Client: privsep.Client{Socket: cfg.Helper.Socket}}
 		m.Run = func(ctx context.Context) error { return m.relay.ServeHelper(ctx, cfg.DataDir) }
 	default:
-		engine, err := openEngine(cfg, cfg.DataDir, m.relay.Dial, cfg.Logger)
+		engine, err := hostparts.OpenEngine(cfg, cfg.DataDir, m.relay.Dial, cfg.Logger)
 		if err != nil {
 			return nil, err
 		}
@@ -109,7 +49,7 @@ func newMirrors(cfg Config, storage *hostStorage, peers *peers) (*mirrors, error
 // feature returns the value of writableFeature.
 func (m *mirrors) feature(ctx context.Context) string {
 	if m.engine == nil {
-		return errNoEngine.Error()
+		return hostparts.ErrNoEngine.Error()
 	}
 	if able := m.storage.able.Load(); able != nil && able.Engine == "zfs-fuse" {
 		return "needs extended attributes, which zfs-fuse lacks: use OpenZFS"
@@ -125,11 +65,11 @@ func (m *mirrors) feature(ctx context.Context) string {
 func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l *hostLease, clients *connections) (*mirror.Replica, error) {
 	switch {
 	case m.engine == nil:
-		return nil, fmt.Errorf("the share is writable, which %w", errNoEngine)
+		return nil, fmt.Errorf("the share is writable, which %w", hostparts.ErrNoEngine)
 	case as.GetMirror() == nil:
 		return nil, errors.New("the share was created by a control plane that has no writable replication: upgrade it, and create the share again")
 	}
-	if m.cfg.Storage == StorageZFS { // the engine keeps its records in extended attributes
+	if m.cfg.Storage == conf.StorageZFS { // the engine keeps its records in extended attributes
 		dataset.Initial = map[string]string{zfs.PropXattr: "sa", zfs.PropACLType: "posix"}
 	}
 	host, _ := m.storage.Storage.(*zfs.Host)
@@ -164,10 +104,6 @@ func (e stoppingExports) Remove(ctx context.Context, mountpoint string) error {
 func (e stoppingExports) Suspend(ctx context.Context, mountpoint string) error {
 	return errors.Join(e.Exporter.Suspend(ctx, mountpoint), e.engine.Remove(ctx, mountpoint))
 }
-
-// targetAddress is the lease.Target.Engine of a writable share's replica. Its lease covers only the
-// service address, so the dead-man leaves the dataset alone.
-const targetAddress = "address"
 
 // droppedAddress reports whether a replica of a writable share has no service address, and is to have
 // none.

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/conf"
 	"tarn/agent/pools"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -26,8 +27,8 @@ func newZFSHost(t *testing.T, p *plane, ca *identity.CA) (*host, realzfs.Pool) {
 	t.Helper()
 	pool := realzfs.NewPool(t, 512)
 	h := newHost(t, p, ca, "z")
-	h.cfg.Storage, h.cfg.Backend = StorageZFS, ""
-	h.cfg.Pools = []PoolConfig{{Name: pool.Name, Mountpoint: filepath.Join(pool.Dir, "shares"), ReplicationDomain: "d"}}
+	h.cfg.Storage, h.cfg.Backend = conf.StorageZFS, ""
+	h.cfg.Pools = []conf.PoolConfig{{Name: pool.Name, Mountpoint: filepath.Join(pool.Dir, "shares"), ReplicationDomain: "d"}}
 	return h, pool
 }
 
@@ -141,8 +142,8 @@ func TestZFSShareIsFencedWithoutItsAgent(t *testing.T) {
 func TestWithoutZFSTheAgentSaysSo(t *testing.T) {
 	p, ca := newPlane(), newCA(t)
 	h := newHost(t, p, ca, "z")
-	h.cfg.Storage, h.cfg.Backend = StorageZFS, ""
-	h.cfg.Pools = []PoolConfig{{Name: "nowhere", ReplicationDomain: "d"}}
+	h.cfg.Storage, h.cfg.Backend = conf.StorageZFS, ""
+	h.cfg.Pools = []conf.PoolConfig{{Name: "nowhere", ReplicationDomain: "d"}}
 	if os.Geteuid() == 0 {
 		h.cfg.Pools[0].Name = fmt.Sprintf("nowhere%d", os.Getpid()) // there may be a ZFS, without this pool
 	}

@@ -15,7 +15,8 @@ import (
 var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
 	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/notify", "controlplane/problem", "controlplane/schedule", "controlplane/workflow",
-		"controlplane/web", "agent", "agent/lease", "agent/naming", "agent/properties", "agent/offsite", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
+		"controlplane/web", "agent", "agent/conf", "agent/deadman", "agent/helper", "agent/hostparts", "agent/rootcmd",
+		"agent/lease", "agent/naming", "agent/properties", "agent/offsite", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
 	"docs":                {},
 	"controlplane/pair":   {"controlplane/consensus", "proto/tarn/v1"},
 	"controlplane/notify": {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
@@ -57,8 +58,28 @@ var arrows = map[string][]string{
 	"internal/condition":    {"internal/display", "internal/extraspec", "proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
-	"agent": {"agent/adoption", "agent/divergent", "agent/inventory", "agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/mirror", "agent/naming", "agent/netns", "agent/properties", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
+	// The four programs of a storage host. None imports another.
+	"agent/deadman": {
+		"agent/conf", "agent/hostparts", "agent/endpoint", "agent/gluster", "agent/inventory", "agent/lease", "agent/naming",
+		"agent/place", "agent/tree", "agent/units", "zfs", "zfs/dirzfs", "proto/tarn/v1",
+	},
+	"agent/helper": {"agent/conf", "agent/hostparts", "agent/export", "agent/lease", "agent/mirror", "agent/privsep", "agent/units"},
+	"agent/rootcmd": {
+		"agent/conf", "agent/hostparts", "agent/export", "agent/home", "agent/inventory", "agent/naming", "agent/offsite",
+		"agent/place", "zfs", "proto/tarn/v1",
+	},
+	"agent": {"agent/conf", "agent/hostparts",
+		"agent/adoption", "agent/divergent", "agent/inventory", "agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/mirror", "agent/naming", "agent/netns", "agent/properties", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
+	// Below all four.
+	"agent/conf": {
+		"agent/cadence", "agent/endpoint", "agent/lease", "agent/pools", "agent/replicate", "agent/retention", "agent/stream",
+		"controlplane/gossip", "zfs", "proto/tarn/v1",
+	},
+	"agent/hostparts": {
+		"agent/conf", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/inventory", "agent/mirror", "agent/place",
+		"agent/privsep", "agent/replicate", "agent/units", "controlplane/client", "controlplane/identity", "zfs", "zfs/dirzfs", "proto/tarn/v1",
+	},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
 	"agent/endpoint":              {"agent/export", "agent/netns", "proto/tarn/v1"},
@@ -243,5 +264,16 @@ func TestArrowsOfTheMapAreJudged(t *testing.T) {
 	}
 	if !allowed("controlplane/api", "raftfsm") || !allowed("raftfsm", "proto/tarn/raft/v1") || !allowed("agent", "controlplane/client") {
 		t.Error("an arrow of the map would be refused")
+	}
+}
+
+// A reviewer can read the code that runs as root by itself only if no package of a host leads into a program.
+func TestNoPackageOfAHostImportsAProgram(t *testing.T) {
+	for from := range arrows {
+		for _, program := range []string{"agent", "agent/deadman", "agent/helper", "agent/rootcmd"} {
+			if within(from, []string{"agent"}) && allowed(from, program) {
+				t.Errorf("%s may import %s", from, program)
+			}
+		}
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/install"
 )
 
@@ -26,7 +27,7 @@ func withHelper(cfg map[string]any) {
 
 // startHelper starts the helper of a host that has one, and takes root's rights from its agent.
 func (s *site) startHelper(host string, agentCmd *exec.Cmd) error {
-	cfg, err := agent.LoadConfig(s.configFile(host))
+	cfg, err := conf.Load(s.configFile(host))
 	if err != nil || cfg.Helper.Socket == "" {
 		return err
 	}
@@ -114,9 +115,9 @@ func TestKernelTreeWithHelpers(t *testing.T) {
 }
 
 func (s *site) allow(host, dataset, dir string) error {
-	cfg, err := agent.LoadConfig(s.configFile(host))
+	cfg, err := conf.Load(s.configFile(host))
 	if err != nil {
 		return err
 	}
-	return agent.AllowDataset(cfg.Defaults(), dataset, dir, true)
+	return rootcmd.AllowDataset(cfg.Defaults(), dataset, dir, true)
 }

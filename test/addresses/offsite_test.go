@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"tarn/agent"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/identity"
 )
@@ -18,7 +18,7 @@ func (s *site) makeOffsite() {
 	ca, err := identity.LoadCA(filepath.Join(s.Dir(), "pki", "ca"))
 	s.must(err)
 	s.must(install.Issue(ca, filepath.Join(s.Dir(), "pki", "agent2"), identity.Subject{Role: identity.RoleOffsite, ID: uuid.NewString()}, ""))
-	s.must(agent.ForgetHost(s.dataDir("agent2")))
+	s.must(rootcmd.ForgetHost(s.dataDir("agent2")))
 	s.configure("agent2", func(cfg map[string]any) {
 		delete(cfg, "export")
 		delete(cfg, "interface")

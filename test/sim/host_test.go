@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/agent/lease"
 	"tarn/agent/place"
 	"tarn/zfs"
@@ -41,8 +42,8 @@ func (w *world) startAgent(m *machine) {
 	h.records.Store(new(h.disk))
 	a, err := agent.New(agent.Config{
 		Name: m.name, DataDir: h.disk, Listen: m.address(agentPort), Join: addressesOf(w.nodes), AvailabilityZone: "zone-" + m.name,
-		Pools:   []agent.PoolConfig{{Name: poolName, Path: filepath.Join(w.dir, "unused"), ReplicationDomain: "all"}},
-		Offsite: agent.OffsiteConfig{Enabled: h.offsite}, Logger: w.logger(p), Version: "sim",
+		Pools:   []conf.PoolConfig{{Name: poolName, Path: filepath.Join(w.dir, "unused"), ReplicationDomain: "all"}},
+		Offsite: conf.OffsiteConfig{Enabled: h.offsite}, Logger: w.logger(p), Version: "sim",
 		Machine: m.bootID(), Clock: clock, Dial: p.dial, Engine: w.openEngine(h),
 		Socket: p.listen(agentPort), AdminSocket: p.listen(agentAdminPort), ViewSocket: p.listen(viewPort),
 		ConnectDeadman: func() (lease.Process, net.Conn) { return w.startDeadman(m, p, clock) },

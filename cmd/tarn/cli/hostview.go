@@ -9,7 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
@@ -27,15 +28,15 @@ const (
 
 // leaderless returns the view of this machine's agent if that reaches no leader, and otherwise nil. Another client.toml
 // than that of the machine may be of another cluster.
-func (a *app) leaderless() *agent.LocalView {
+func (a *app) leaderless() *hostparts.LocalView {
 	if path := a.configPath(); path != install.ClientFile && (a.Config != "" || install.Exists(path)) {
 		return nil
 	}
-	cfg, err := agent.LoadConfig(install.AgentFile)
+	cfg, err := conf.Load(install.AgentFile)
 	if err != nil {
 		return nil
 	}
-	view, err := agent.ReadLocalView(cfg.Defaults())
+	view, err := hostparts.ReadLocalView(cfg.Defaults())
 	if err != nil || view.WithoutLeader == 0 {
 		return nil
 	}
@@ -44,10 +45,10 @@ func (a *app) leaderless() *agent.LocalView {
 
 // unlessLeaderless calls ask, and ends it after hostPatience if this machine's agent reaches no leader either. It
 // returns the agent's view in that case.
-func (a *app) unlessLeaderless(ctx context.Context, ask func(context.Context) error) (*agent.LocalView, error) {
+func (a *app) unlessLeaderless(ctx context.Context, ask func(context.Context) error) (*hostparts.LocalView, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var late atomic.Pointer[agent.LocalView]
+	var late atomic.Pointer[hostparts.LocalView]
 	defer time.AfterFunc(hostPatience, func() {
 		if late.Store(a.leaderless()); late.Load() != nil {
 			cancel()
@@ -103,7 +104,7 @@ func (a *app) anyStatus(ctx context.Context) *tarnv1.ClusterStatus {
 	return s
 }
 
-func printHostView(w io.Writer, v *agent.LocalView) {
+func printHostView(w io.Writer, v *hostparts.LocalView) {
 	fmt.Fprintln(w, hostSummary(v))
 	if len(v.Shares) == 0 {
 		return
@@ -116,26 +117,26 @@ func printHostView(w io.Writer, v *agent.LocalView) {
 	_ = table.Flush()
 }
 
-func hostSummary(v *agent.LocalView) string {
+func hostSummary(v *hostparts.LocalView) string {
 	served := slices.DeleteFunc(slices.Clone(v.Shares), isStopped)
 	return fmt.Sprintf("host %s has had no leader for %s, and serves %d of %s; copies here: %d, backups: %d. Pledges and replication end with its certificate, at %s.",
 		v.Host, command.ShortDuration(v.WithoutLeader.Round(time.Second)), len(served), command.Plural(len(v.Shares), "share"), v.Copies, v.Backups,
 		v.CertificateEnds.UTC().Format(time.RFC3339))
 }
 
-func servedBy(s agent.LocalShare) string {
+func servedBy(s hostparts.LocalShare) string {
 	switch s.Right {
-	case agent.ByLease:
+	case hostparts.ByLease:
 		return "yes, by the leader's last lease"
-	case agent.ByPledges:
+	case hostparts.ByPledges:
 		return "yes, by the pledges of its copies"
-	case agent.Standing:
+	case hostparts.Standing:
 		return "yes, by a standing right"
 	}
 	return "no: " + whyStopped(s)
 }
 
-func whyStopped(s agent.LocalShare) string {
+func whyStopped(s hostparts.LocalShare) string {
 	switch {
 	case s.Error != "":
 		return s.Error + "; see `tarn doctor`"
@@ -146,7 +147,7 @@ func whyStopped(s agent.LocalShare) string {
 }
 
 // addHostView adds the problems of a storage host without a leader to the status that a node gave, which may be nil.
-func addHostView(s *tarnv1.ClusterStatus, v *agent.LocalView) *tarnv1.ClusterStatus {
+func addHostView(s *tarnv1.ClusterStatus, v *hostparts.LocalView) *tarnv1.ClusterStatus {
 	const severity = tarnv1.Severity_SEVERITY_CRITICAL
 	if s == nil {
 		s = &tarnv1.ClusterStatus{}
@@ -173,4 +174,4 @@ func addHostView(s *tarnv1.ClusterStatus, v *agent.LocalView) *tarnv1.ClusterSta
 	return s
 }
 
-func isStopped(s agent.LocalShare) bool { return s.Right == agent.Stopped }
+func isStopped(s hostparts.LocalShare) bool { return s.Right == hostparts.Stopped }

@@ -14,8 +14,9 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/agent/naming"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
@@ -77,7 +78,7 @@ func (c *recoverCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 
 // onThisHost returns HOST#POOL for a pool of this machine, unless a host has that name. Other places stay as they are.
 func onThisHost(ctx context.Context, a *app, place string) string {
-	own, _ := agent.LoadConfig(install.AgentFile) // it has no name unless this machine is a storage host
+	own, _ := conf.Load(install.AgentFile) // it has no name unless this machine is a storage host
 	imported, _ := install.ImportedPools(ctx)
 	if _, err := a.hostID(ctx, place); own.Name != "" && slices.Contains(imported, place) && connect.CodeOf(err) == connect.CodeNotFound {
 		return own.Name + "#" + place
@@ -98,7 +99,7 @@ var storedView = view[*tarnv1.LeftCopy]{
 
 // list prints the copies of the host or pool.
 func (c *recoverCmd) list(ctx context.Context, a *app) error {
-	own, _ := agent.LoadConfig(install.AgentFile)
+	own, _ := conf.Load(install.AgentFile)
 	from, _, _ := strings.Cut(c.From, "#")
 	plan, err := a.planRecovery(ctx, &tarnv1.RecoverSharesRequest{FromHost: c.From, ToHost: cmp.Or(c.To, own.Name, from), List: true})
 	if err != nil {
@@ -131,7 +132,7 @@ var errOlderCluster = errors.New("a control-plane node or the receiving host has
 
 // recover prints the plan of a request, starts it, and waits until all is served. Repeating it goes on waiting.
 func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverSharesRequest) error {
-	own, _ := agent.LoadConfig(install.AgentFile) // it has no name unless this machine is a storage host
+	own, _ := conf.Load(install.AgentFile) // it has no name unless this machine is a storage host
 	if req.ToHost, req.Newest = cmp.Or(c.To, own.Name), c.Newest; req.GetToHost() == "" {
 		return usage("this machine is no storage host").next("name one with --to")
 	}
@@ -226,7 +227,7 @@ func givenUpHosts(plan *tarnv1.Recovery) (names []string) {
 }
 
 // begin asks for confirmation, hands the trees over if root runs the command on their new host, and starts the recovery.
-func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {
+func (c *recoverFlags) begin(ctx context.Context, a *app, own conf.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {
 	question := "Nothing is overwritten."
 	if hosts := givenUpHosts(plan); len(hosts) > 0 {
 		question = givenUpQuestion
@@ -241,7 +242,7 @@ func (c *recoverFlags) begin(ctx context.Context, a *app, own agent.Config, req 
 	host, _, _ := strings.Cut(req.GetToHost(), "#")
 	for _, s := range plan.GetShares() {
 		if s.GetGroup() && len(s.GetRecorded()) == 0 && s.GetObstacle() == "" && host == own.Name && os.Geteuid() == 0 {
-			if err := agent.HandNewTree(own, s.GetDataset(), treePath(s)); err != nil {
+			if err := rootcmd.HandNewTree(own, s.GetDataset(), treePath(s)); err != nil {
 				return nil, err
 			}
 		}

@@ -13,7 +13,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
@@ -115,7 +116,7 @@ func (a *app) replicateDataset(ctx context.Context, req *tarnv1.ReplicateDataset
 // adopt prints the plan, asks for confirmation and starts the adoption of the dataset, unless it is a
 // share already.
 func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.ReplicateDatasetResponse, err error) {
-	own, unread := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
+	own, unread := conf.Load(install.AgentFile) // fails if this machine is not a storage host
 	if unread == nil && os.Geteuid() == 0 && cmp.Or(c.From, own.Name) == own.Name {
 		// Root's own command hands the dataset over. If that fails, the plan names the remedy.
 		takeBack, _ := c.hand(ctx, own.Defaults())
@@ -163,11 +164,11 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	return a.replicateDataset(ctx, req)
 }
 
-func (c *replicateCmd) hand(ctx context.Context, own agent.Config) (takeBack func() error, err error) {
+func (c *replicateCmd) hand(ctx context.Context, own conf.Config) (takeBack func() error, err error) {
 	if c.Backup {
-		return agent.AllowBackup(own, c.Dataset, c.Recursive, c.WithKeys)
+		return rootcmd.AllowBackup(own, c.Dataset, c.Recursive, c.WithKeys)
 	}
-	return agent.Hand(ctx, own, c.Dataset, c.Recursive)
+	return rootcmd.Hand(ctx, own, c.Dataset, c.Recursive)
 }
 
 // confirmPolicy is confirmLoss for a share that exists already.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/controlplane"
 )
 
@@ -186,7 +186,7 @@ func validConfigurations(t *testing.T, c *Cluster) {
 		case Control:
 			_, err = controlplane.LoadConfig(c.configFile(n))
 		case Agent:
-			_, err = agent.LoadConfig(c.configFile(n))
+			_, err = conf.Load(c.configFile(n))
 		}
 		if err != nil {
 			t.Errorf("%s: %v", n.Name, err)

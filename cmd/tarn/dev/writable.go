@@ -5,7 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 )
 
 // checkWritable returns an error, with its remedy, unless this machine can serve writable shares on
@@ -17,8 +18,8 @@ func checkWritable(m probe, engine string) error {
 	case engine == ZFSFuse:
 		return errors.New("--writable needs extended attributes, which zfs-fuse lacks: use --storage dir, or load the kernel's ZFS")
 	}
-	cfg := agent.Config{Writable: agent.WritableConfig{Engine: agent.EngineGlusterFS}}
-	if err := cfg.Defaults().CheckWritable(context.Background()); err != nil {
+	cfg := conf.Config{Writable: conf.WritableConfig{Engine: conf.EngineGlusterFS}}
+	if err := hostparts.CheckWritable(context.Background(), cfg.Defaults()); err != nil {
 		return fmt.Errorf("--writable: %w", err)
 	}
 	return nil
@@ -31,5 +32,5 @@ func (c *Cluster) Writable() bool { return c.layout.Writable }
 // so each of the 200 port ranges that freeBase tries has its own 100 ports for NFS servers.
 func writableConfig(n Node) map[string]any {
 	first := 12000 + n.Port/10%200*100
-	return map[string]any{"engine": agent.EngineGlusterFS, "listen": n.IP, "ports": fmt.Sprintf("%d-%d", first, first+99)}
+	return map[string]any{"engine": conf.EngineGlusterFS, "listen": n.IP, "ports": fmt.Sprintf("%d-%d", first, first+99)}
 }

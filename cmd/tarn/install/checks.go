@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 )
 
 // Finding is the result of one check.
@@ -65,13 +65,13 @@ func (s Server) Check(ctx context.Context) []Finding {
 		all = append(append(all, CheckPools(ctx, s.Pools)...), nfsInstalled(s.NFS))
 	}
 	if s.Writable {
-		all = append(all, CheckWritable(ctx, agent.Config{Storage: agent.StorageZFS})...)
+		all = append(all, CheckWritable(ctx, conf.Config{Storage: conf.StorageZFS})...)
 	}
 	if len(s.Join) > 0 {
 		all = append(all, CheckNodes(ctx, s.Join)...)
 	}
 	all = append(all, CheckFirewall(ctx, s.Address, s.ports())...)
-	takes2049 := len(s.Pools) > 0 && s.NFS == "ganesha" && !(s.Writable && IdleGanesha(ctx, agent.ExportConfig{})) // setup stops an idle one
+	takes2049 := len(s.Pools) > 0 && s.NFS == "ganesha" && !(s.Writable && IdleGanesha(ctx, conf.ExportConfig{})) // setup stops an idle one
 	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, nfsPort: takes2049} {
 		if needed && !Exists(BegunFile) && dial(ctx, "localhost:"+port) == nil {
 			all = append(all, Wrong("port", "stop what `ss -ltnp sport = "+port+"` names", "%s is in use", port))

@@ -16,7 +16,9 @@ import (
 	"syscall"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/helper"
+	"tarn/agent/hostparts"
 	"tarn/controlplane"
 	"tarn/controlplane/identity"
 	"tarn/internal/account"
@@ -37,7 +39,7 @@ func CheckNode(cfg controlplane.Config) []Finding {
 
 // CheckAgent checks the address, certificate and files that an agent needs to start. The defaults of
 // cfg must be filled in.
-func CheckAgent(cfg agent.Config) []Finding {
+func CheckAgent(cfg conf.Config) []Finding {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	all := []Finding{checkCertificate("agent", cfg.PKIDir, "`tarn setup --invite --returning "+cfg.Name+"` on a server with a control-plane node prints the command")}
 	all = append(all, CheckDisk(cfg.DataDir))
@@ -46,7 +48,7 @@ func CheckAgent(cfg agent.Config) []Finding {
 	}
 	if cfg.Helper.Socket != "" && cfg.DataDir == AgentDir {
 		all = append(all, checkOwner(AgentDir, cfg.Helper.User))
-		if err := agent.CheckHelperFile(AgentFile); err != nil {
+		if err := helper.CheckFile(AgentFile); err != nil {
 			all = append(all, Wrong("files", "chown root "+AgentFile+"; chmod 644 "+AgentFile, "others than root can change %s", AgentFile))
 		}
 	}
@@ -69,7 +71,7 @@ func CheckDisk(dir string) Finding {
 // or a changed address.
 func LocalCause() (cause Finding, found bool) {
 	node, _ := controlplane.LoadConfig(NodeFile) // a machine may lack either daemon
-	host, _ := agent.LoadConfig(AgentFile)
+	host, _ := conf.Load(AgentFile)
 	if cause = CheckDisk(node.DataDir); cause.Level == Problem && dial(context.Background(), node.Advertise) != nil {
 		return cause, true
 	}
@@ -82,14 +84,14 @@ func LocalCause() (cause Finding, found bool) {
 }
 
 // CheckStorage checks an agent's pools, NFS server and fence class, and whether it is ready.
-func CheckStorage(ctx context.Context, cfg agent.Config) []Finding {
+func CheckStorage(ctx context.Context, cfg conf.Config) []Finding {
 	daemon := CheckReady(ctx, AgentUnit, cfg.Admin.Listen)
 	return append(checkStorage(ctx, cfg, daemon.Level == OK), daemon)
 }
 
 // checkStorage only notes the missing pools of an agent that is ready without them.
-func checkStorage(ctx context.Context, cfg agent.Config, ready bool) (all []Finding) {
-	if cfg.Storage == agent.StorageZFS {
+func checkStorage(ctx context.Context, cfg conf.Config, ready bool) (all []Finding) {
+	if cfg.Storage == conf.StorageZFS {
 		var pools []string
 		for _, p := range cfg.Pools {
 			pools = append(pools, p.Name)
@@ -104,7 +106,7 @@ func checkStorage(ctx context.Context, cfg agent.Config, ready bool) (all []Find
 	if cfg.Offsite.Enabled {
 		return all
 	}
-	if err := cfg.CheckExports(); err != nil && cfg.Export.Server == "kernel" {
+	if err := hostparts.CheckExports(cfg); err != nil && cfg.Export.Server == "kernel" {
 		all = append(all, Wrong("nfs", "", "%v", err))
 	}
 	if cfg.Export.Server == "kernel" {
@@ -119,7 +121,7 @@ func checkStorage(ctx context.Context, cfg agent.Config, ready bool) (all []Find
 	return append(all, checkNFS(ctx, cfg.Export), checkFence(ctx, cfg.Fence))
 }
 
-func checkNFS(ctx context.Context, e agent.ExportConfig) Finding {
+func checkNFS(ctx context.Context, e conf.ExportConfig) Finding {
 	installed := nfsInstalled(e.Server)
 	threads, _ := os.ReadFile("/proc/fs/nfsd/threads") // missing until the server's first start
 	switch {
@@ -132,7 +134,7 @@ func checkNFS(ctx context.Context, e agent.ExportConfig) Finding {
 	return installed
 }
 
-func checkFence(ctx context.Context, f agent.FenceConfig) Finding {
+func checkFence(ctx context.Context, f conf.FenceConfig) Finding {
 	switch holders := watchdogHolders(ctx, f.Watchdog); {
 	case len(holders) > 0:
 		return Wrong("fence", "set fence.watchdog in "+AgentFile+" to a free device, or fence.class to \"kernel\"",

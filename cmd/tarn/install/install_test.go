@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/controlplane"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -69,7 +69,7 @@ func TestConfigurationsAreValid(t *testing.T) {
 			t.Error(err)
 		}
 		text, err := s.AgentConfig(t.Context())
-		cfg, invalid := agent.LoadConfig(written(t, text+"[[pool]]\nname = \"tank\"\n"))
+		cfg, invalid := conf.Load(written(t, text+"[[pool]]\nname = \"tank\"\n"))
 		if err != nil || invalid != nil || cfg.Defaults().Export.Server != nfs || s.Writable != (cfg.Writable.Engine != "") {
 			t.Errorf("%v, %v:\n%s", err, invalid, text)
 		}
@@ -137,7 +137,7 @@ func TestJoiningMachineTakesTheLeaseTimesOfTheCluster(t *testing.T) {
 		t.Errorf("%v:\n%s", err, s.NodeConfig())
 	}
 	text, _ := s.AgentConfig(t.Context())
-	cfg, err := agent.LoadConfig(written(t, text+"[[pool]]\nname = \"tank\"\n"))
+	cfg, err := conf.Load(written(t, text+"[[pool]]\nname = \"tank\"\n"))
 	if got := cfg.Defaults().Lease; err != nil || got.Duration != want.Duration || got.Renew != want.Renew || got.Margin != want.Margin {
 		t.Errorf("%v:\n%s", err, text)
 	}
@@ -154,7 +154,7 @@ func TestToolsOfAnotherRelease(t *testing.T) {
 }
 
 func TestWatchdogThatAnotherProgramHolds(t *testing.T) {
-	fence := agent.FenceConfig{Class: "watchdog", Watchdog: written(t, "")}
+	fence := conf.FenceConfig{Class: "watchdog", Watchdog: written(t, "")}
 	if got := checkFence(t.Context(), fence); got.Level != OK {
 		t.Errorf("a free device: %+v", got)
 	}

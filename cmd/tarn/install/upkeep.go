@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/controlplane"
 	"tarn/zfs"
 )
@@ -25,10 +25,10 @@ func CheckBackups(ctx context.Context) []Finding {
 }
 
 // CheckIntegrity finds the pools with data that cannot be read.
-func CheckIntegrity(ctx context.Context, cfg agent.Config) (all []Finding) {
+func CheckIntegrity(ctx context.Context, cfg conf.Config) (all []Finding) {
 	for _, p := range cfg.Pools {
 		status, _ := output(ctx, toolTime, "zpool", "status", p.Name) // CheckPools reports a failure
-		if cfg.Storage == agent.StorageZFS && zfs.ParseIntegrity(status).DataErrors {
+		if cfg.Storage == conf.StorageZFS && zfs.ParseIntegrity(status).DataErrors {
 			all = append(all, Wrong("pool", "tarn runbook damaged data", "%s cannot read some data; see `zpool status -v %[1]s`", p.Name))
 		}
 	}

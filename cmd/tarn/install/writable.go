@@ -8,7 +8,8 @@ import (
 	"regexp"
 	"strings"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 )
 
 const (
@@ -31,7 +32,7 @@ LimitNOFILE=65536
 
 // WritableTable returns the [writable] table of AgentFile for a host that clients reach at address.
 func WritableTable(address string) string {
-	table := "\n[writable]\nengine = \"" + agent.EngineGlusterFS + "\"\n"
+	table := "\n[writable]\nengine = \"" + conf.EngineGlusterFS + "\"\n"
 	if strings.Contains(address, ":") {
 		table += "listen = \"::\"\n"
 	}
@@ -46,13 +47,13 @@ func AllowWritable(ctx context.Context) error {
 
 // CheckWritable checks that a host with the configuration cfg can serve writable shares, once its
 // helper has the rights. It assumes the only engine if cfg names none.
-func CheckWritable(ctx context.Context, cfg agent.Config) (all []Finding) {
-	cfg.Writable.Engine = cmp.Or(cfg.Writable.Engine, agent.EngineGlusterFS)
+func CheckWritable(ctx context.Context, cfg conf.Config) (all []Finding) {
+	cfg.Writable.Engine = cmp.Or(cfg.Writable.Engine, conf.EngineGlusterFS)
 	cfg = cfg.Defaults()
-	if err := cfg.CheckWritable(ctx); err != nil {
+	if err := hostparts.CheckWritable(ctx, cfg); err != nil {
 		all = append(all, Wrong("writable", "", "%v", err))
 	}
-	if cfg.Storage == agent.StorageZFS && !Exists(moduleVersion) && tool("zfs-fuse") != "" {
+	if cfg.Storage == conf.StorageZFS && !Exists(moduleVersion) && tool("zfs-fuse") != "" {
 		all = append(all, Wrong("writable", "apt install zfs-dkms zfsutils-linux", "zfs-fuse has no extended attributes, which GlusterFS needs"))
 	}
 	if len(all) > 0 {
@@ -62,7 +63,7 @@ func CheckWritable(ctx context.Context, cfg agent.Config) (all []Finding) {
 }
 
 // checkWritableHost is CheckWritable for a host that is set up.
-func checkWritableHost(ctx context.Context, cfg agent.Config) []Finding {
+func checkWritableHost(ctx context.Context, cfg conf.Config) []Finding {
 	all := CheckWritable(ctx, cfg)
 	if cfg.Helper.Socket != "" && !Exists(writableFile) {
 		all = append(all, Wrong("writable", "tarn setup --writable", "the helper lacks the rights for the engine: there is no %s", writableFile))
@@ -77,7 +78,7 @@ var configLine = regexp.MustCompile(`(?m)^[ \t]*[^#\s]`)
 
 // IdleGanesha reports whether GaneshaUnit is enabled with the configuration of its package, which has
 // only comments, and an agent with the settings e does not export through it.
-func IdleGanesha(ctx context.Context, e agent.ExportConfig) bool {
+func IdleGanesha(ctx context.Context, e conf.ExportConfig) bool {
 	const file = "/etc/ganesha/ganesha.conf"
 	options, _ := os.ReadFile("/etc/default/nfs-ganesha") // without it the unit is not Debian's
 	text, err := os.ReadFile(file)

@@ -6,7 +6,8 @@ import (
 	"path"
 	"strings"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 )
@@ -32,10 +33,10 @@ func (c *AllowDatasetCmd) Run(a *App) error {
 	dataset, dir := strings.TrimSuffix(c.Dataset, "/"), path.Clean(c.Path)
 	right := "keep %s at " + strings.ReplaceAll(dir, "%", "%%")
 	if c.Backup {
-		_, err = agent.AllowBackup(cfg, dataset, c.Recursive, c.WithKeys)
+		_, err = rootcmd.AllowBackup(cfg, dataset, c.Recursive, c.WithKeys)
 		right = "back %s up"
 	} else {
-		err = agent.AllowDataset(cfg, dataset, dir, c.Recursive)
+		err = rootcmd.AllowDataset(cfg, dataset, dir, c.Recursive)
 	}
 	if err != nil {
 		return command.Usage("%w", err)
@@ -48,11 +49,11 @@ func (c *AllowDatasetCmd) Run(a *App) error {
 }
 
 // ownAgent returns the configuration of this machine's agent, for something that only root may do.
-func (a *App) ownAgent(action string) (agent.Config, error) {
+func (a *App) ownAgent(action string) (conf.Config, error) {
 	if os.Geteuid() != 0 {
-		return agent.Config{}, command.Usage("only root can %s", action).Next("repeat the command with sudo")
+		return conf.Config{}, command.Usage("only root can %s", action).Next("repeat the command with sudo")
 	}
-	cfg, err := agent.LoadConfig(cmp.Or(a.Config, install.AgentFile))
+	cfg, err := conf.Load(cmp.Or(a.Config, install.AgentFile))
 	if err != nil {
 		return cfg, command.Usage("%w", err).Next("run this on the storage host, or give its agent.toml with --config")
 	}

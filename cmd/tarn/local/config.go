@@ -7,7 +7,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane"
 )
@@ -69,7 +69,7 @@ func (c *configCheck) Run(a *App) error {
 // printDeferredSettings prints the settings of an agent.toml that take effect only after the host's
 // replicas have been moved away.
 func (a *App) printDeferredSettings(path string) {
-	cfg, err := agent.LoadConfig(path)
+	cfg, err := conf.Load(path)
 	if err != nil {
 		return // checkConfig has reported the error
 	}
@@ -109,7 +109,7 @@ func (a *App) checkConfig(kind, path string) error {
 	case "controlplane":
 		_, err = controlplane.LoadConfig(path)
 	case "agent":
-		_, err = agent.LoadConfig(path)
+		_, err = conf.Load(path)
 	case "policy":
 		_, err = controlplane.CheckPolicy(path)
 	default:

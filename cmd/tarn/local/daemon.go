@@ -12,6 +12,9 @@ import (
 	"syscall"
 
 	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/deadman"
+	"tarn/agent/helper"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
@@ -98,11 +101,11 @@ func (r *restartingNode) Alive(ctx context.Context) error { return r.node.Load()
 
 // loadAgentConfig reads agent.toml. It also returns the command line that starts this program as the
 // agent's dead-man.
-func loadAgentConfig(a *App, arg string) (path string, cfg agent.Config, deadman []string, err error) {
+func loadAgentConfig(a *App, arg string) (path string, cfg conf.Config, deadman []string, err error) {
 	if path, err = daemonFile(a, arg); err != nil {
 		return "", cfg, nil, err
 	}
-	if cfg, err = agent.LoadConfig(path); err != nil {
+	if cfg, err = conf.Load(path); err != nil {
 		return "", cfg, nil, command.Usage("%w", err).Next("tarn config check %s", path)
 	}
 	binary, err := os.Executable()
@@ -134,7 +137,7 @@ func (c *AgentCmd) Run(ctx context.Context, a *App) error {
 
 // runAgent runs the agent until ctx ends or SIGHUP arrives. SIGHUP tells the agent that it is being
 // restarted.
-func (a *App) runAgent(ctx context.Context, cfg agent.Config) error {
+func (a *App) runAgent(ctx context.Context, cfg conf.Config) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores SIGHUP
@@ -165,7 +168,7 @@ func (c *HelperCmd) Run(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	if err := agent.CheckHelperFile(path); err != nil {
+	if err := helper.CheckFile(path); err != nil {
 		return command.Usage("%w", err)
 	}
 	serving, err := a.readyNotifier()
@@ -175,7 +178,7 @@ func (c *HelperCmd) Run(ctx context.Context, a *App) error {
 	if cfg.Helper.Socket != "" && !c.DeadmanOnly { // a reserve serves one process
 		durable.Reserve(cfg.Helper.DataDir)
 	}
-	return agent.RunHelper(ctx, cfg, agent.HelperOptions{Deadman: deadman, DeadmanOnly: c.DeadmanOnly, Serving: serving})
+	return helper.Run(ctx, cfg, helper.Options{Deadman: deadman, DeadmanOnly: c.DeadmanOnly, Serving: serving})
 }
 
 // DeadmanCmd is the hidden command `tarn deadman`.
@@ -189,7 +192,7 @@ type DeadmanCmd struct {
 func (c *DeadmanCmd) Run(a *App) error {
 	log := slog.New(slog.NewTextHandler(a.Stderr, nil))
 	if len(c.Within) > 0 {
-		return agent.RunDeadmanWithin(c.Dir, c.Within, log)
+		return deadman.RunWithin(c.Dir, c.Within, log)
 	}
-	return agent.RunDeadman(c.Dir, log)
+	return deadman.Run(c.Dir, log)
 }

@@ -13,7 +13,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
@@ -51,7 +51,7 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 		}
 	}
 	if c.patience == 0 { // these must not fail a setup, which may be that of a recovery
-		own, _ := agent.LoadConfig(install.AgentFile) // a witness has none
+		own, _ := conf.Load(install.AgentFile) // a witness has none
 		found = slices.Concat(found, install.CheckBackups(ctx), install.CheckIntegrity(ctx, own.Defaults()))
 	}
 	return a.printFindings(found)
@@ -131,7 +131,7 @@ func (e *examination) checkLocalNode(ctx context.Context) {
 }
 
 func (e *examination) checkLocalAgent(ctx context.Context) {
-	cfg, err := agent.LoadConfig(install.AgentFile)
+	cfg, err := conf.Load(install.AgentFile)
 	if cfg = cfg.Defaults(); e.configLoaded(install.AgentFile, err) {
 		e.add(install.CheckAgent(cfg)...)
 		e.add(install.CheckStorage(ctx, cfg)...)

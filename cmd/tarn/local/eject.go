@@ -7,8 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/agent/offsite"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 )
@@ -26,7 +27,7 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 	if err = cmp.Or(needRoot(), err); err != nil {
 		return err
 	}
-	if d.agent == nil || !slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == c.Pool }) {
+	if d.agent == nil || !slices.ContainsFunc(d.agent.Pools, func(p conf.PoolConfig) bool { return p.Name == c.Pool }) {
 		return command.Fail(command.ExitNotFound, "tarn has no pool %s on this host", c.Pool).Next("`tarn doctor` lists its pools")
 	}
 	if err := withDeparture(ctx, []string{c.Pool}, c.checkIdle); err != nil {
@@ -64,7 +65,7 @@ func (c *PoolEjectCmd) catchUp(ctx context.Context, a *App, host string) (curren
 }
 
 // checkIdle refuses a pool that has an active replica.
-func (c *PoolEjectCmd) checkIdle(d *agent.Departure) error {
+func (c *PoolEjectCmd) checkIdle(d *rootcmd.Departure) error {
 	if served := d.Served(); len(served) > 0 {
 		return command.Fail(command.ExitRefused, "pool %s has the active replica of share %s", c.Pool, served[0]).
 			Next("promote a copy on another pool first, or unmanage the share if it is a backup: `tarn replica list --share %s`", served[0])

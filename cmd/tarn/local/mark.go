@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"tarn/agent"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/zfs"
 )
@@ -21,9 +21,9 @@ func (c *MarkCmd) Run(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	snapshots, err := agent.Mark(ctx, cfg, c.Names)
+	snapshots, err := rootcmd.Mark(ctx, cfg, c.Names)
 	switch {
-	case errors.Is(err, agent.ErrNotActive):
+	case errors.Is(err, rootcmd.ErrNotActive):
 		return command.Fail(command.ExitNotFound, "%w", err).Next("`tarn list` shows the datasets, and the hosts on which they are active")
 	case errors.Is(err, zfs.ErrNoSpace):
 		return command.Fail(command.ExitRefused, "no state was marked: %w", err).Next("make room; a thick volume needs none after `zfs set refreservation=none VOLUME`")

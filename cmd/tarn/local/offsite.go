@@ -10,8 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/agent/offsite"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/notify"
@@ -21,7 +22,7 @@ import (
 // box is this machine as an off-site host.
 type box struct {
 	offsite.Local
-	cfg agent.Config
+	cfg conf.Config
 }
 
 // onBox calls do if this machine is an off-site host and the caller is root. It may also use newPools, which the
@@ -35,11 +36,11 @@ func onBox(do func(box) error, newPools ...string) error {
 		return command.Fail(command.ExitRefused, "this machine is no off-site host").Next("run the command there; `tarn setup --invite --offsite` adds one")
 	}
 	for _, pool := range newPools {
-		if !slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == pool }) {
-			d.agent.Pools = append(d.agent.Pools, agent.PoolConfig{Name: pool})
+		if !slices.ContainsFunc(d.agent.Pools, func(p conf.PoolConfig) bool { return p.Name == pool }) {
+			d.agent.Pools = append(d.agent.Pools, conf.PoolConfig{Name: pool})
 		}
 	}
-	local, done, err := agent.OpenOffsite(*d.agent)
+	local, done, err := rootcmd.OpenOffsite(*d.agent)
 	if err != nil {
 		return err
 	}

@@ -4,17 +4,18 @@ import (
 	"context"
 	"fmt"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/agent/offsite"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/zfs"
 )
 
 // checkContact examines whether home still sends to this off-site host.
-func checkContact(cfg agent.Config) install.Finding {
+func checkContact(cfg conf.Config) install.Finding {
 	f := install.Finding{Level: install.Problem, Subject: "home"}
-	switch ledger, err := agent.OffsiteLedger(cfg); {
+	switch ledger, err := rootcmd.OffsiteLedger(cfg); {
 	case err != nil:
 		f.Level, f.Text = install.Note, err.Error()
 	case ledger.Dropped:
@@ -30,7 +31,7 @@ func checkContact(cfg agent.Config) install.Finding {
 }
 
 // seedSteps returns the steps that take up the local copies which the named pools have brought to an off-site host.
-func (c *SetupCmd) seedSteps(ctx context.Context, cfg agent.Config) (steps []step, err error) {
+func (c *SetupCmd) seedSteps(ctx context.Context, cfg conf.Config) (steps []step, err error) {
 	if !cfg.Offsite.Enabled {
 		return nil, nil
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/hostparts"
 	"tarn/cmd/tarn/command"
 )
 
@@ -20,7 +20,7 @@ func (c *OffsiteWaitCmd) Run(ctx context.Context, a *App) error {
 	return onBox(func(b box) error {
 		_, _ = b.copies(ctx, a, "") // it names the pools that are away, as rotating disks are
 		return a.API.AwaitReady(ctx, "the copies", c.Timeout, func(context.Context) string {
-			view, err := agent.ReadLocalView(b.cfg)
+			view, err := hostparts.ReadLocalView(b.cfg)
 			switch late := slices.DeleteFunc(view.Behind, func(by time.Duration) bool { return by <= time.Since(began) }); {
 			case err != nil:
 				return "the agent does not run"

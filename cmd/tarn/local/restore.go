@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
@@ -194,7 +194,7 @@ func (a *App) restoreAgent(ctx context.Context, d daemons) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(install.Own(d.agent.PKIDir, d.agent.DataDir), agent.ForgetHost(d.agent.DataDir), install.Start(ctx, install.AgentUnit))
+	return errors.Join(install.Own(d.agent.PKIDir, d.agent.DataDir), rootcmd.ForgetHost(d.agent.DataDir), install.Start(ctx, install.AgentUnit))
 }
 
 // replaceState restores the backup into a temporary directory and then swaps it with the node's state,

@@ -13,7 +13,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
@@ -25,7 +26,7 @@ import (
 // run that daemon.
 type daemons struct {
 	node  *controlplane.Config
-	agent *agent.Config
+	agent *conf.Config
 }
 
 func readDaemons() (d daemons, err error) {
@@ -37,7 +38,7 @@ func readDaemons() (d daemons, err error) {
 		d.node = new(cfg.Defaults())
 	}
 	if install.Exists(install.AgentFile) {
-		cfg, err := agent.LoadConfig(install.AgentFile)
+		cfg, err := conf.Load(install.AgentFile)
 		if err != nil {
 			return d, command.Usage("%w", err)
 		}
@@ -176,7 +177,7 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 		return nil, errWitness()
 	}
 	for _, pool := range slices.Compact(slices.Sorted(slices.Values(c.Pool))) {
-		if i := slices.IndexFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == pool }); i >= 0 {
+		if i := slices.IndexFunc(d.agent.Pools, func(p conf.PoolConfig) bool { return p.Name == pool }); i >= 0 {
 			if domain := d.agent.Pools[i].ReplicationDomain; c.Domain != "" && c.Domain != domain {
 				return nil, command.Fail(command.ExitRefused, "pool %s is in domain %s already", pool, domain).Next("edit replication_domain in %s, and restart %s", install.AgentFile, install.AgentUnit)
 			}
@@ -187,7 +188,7 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 			return nil, command.Fail(command.ExitNotFound, "there is no pool %s on this machine", pool).Next("`zpool list` has their names, and `zpool import` those of the disks that are not imported")
 		}
 		if !d.agent.Offsite.Enabled && d.agent.Helper.Socket != "" {
-			steps = append(steps, step{"look for replicas of an earlier installation on " + pool, func(context.Context) error { return agent.AskRecall(*d.agent, pool) }})
+			steps = append(steps, step{"look for replicas of an earlier installation on " + pool, func(context.Context) error { return rootcmd.AskRecall(*d.agent, pool) }})
 		}
 		steps = append(steps, step{"add pool " + pool + " to " + install.AgentFile + table, func(context.Context) error { return install.Append(install.AgentFile, table) }})
 	}

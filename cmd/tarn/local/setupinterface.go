@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 )
@@ -37,16 +37,16 @@ func (c *SetupCmd) addInterface(ctx context.Context, a *App) error {
 	return c.runStepsAndDoctor(ctx, a, append(steps, step{"let the helper and the dead-man change the network", install.AllowEndpoints}, a.startAgent()))
 }
 
-func (c *SetupCmd) interfaceSteps(cfg agent.Config) ([]step, error) {
+func (c *SetupCmd) interfaceSteps(cfg conf.Config) ([]step, error) {
 	tags := slices.DeleteFunc(slices.Clone(c.Tag), func(tag string) bool {
-		return slices.ContainsFunc(cfg.Interfaces, func(i agent.Interface) bool {
+		return slices.ContainsFunc(cfg.Interfaces, func(i conf.Interface) bool {
 			return i.Name == c.Interface && slices.Contains(i.Tags, tag) && (i.ShareNetworks || !c.ShareNetworks)
 		})
 	})
 	if len(tags) == 0 {
 		return nil, nil
 	}
-	cfg.Interfaces = append(cfg.Interfaces, agent.Interface{Name: c.Interface, Tags: tags})
+	cfg.Interfaces = append(cfg.Interfaces, conf.Interface{Name: c.Interface, Tags: tags})
 	table := fmt.Sprintf("\n[[interface]]\nname = %q\ntags = %s\nshare_networks = %t\n", c.Interface, install.List(tags), c.ShareNetworks)
 	text, err := os.ReadFile(install.AgentFile)
 	write := func(context.Context) error { return install.Write(install.AgentFile, string(text)+table, 0o644) }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/conf"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/identity"
@@ -111,7 +111,7 @@ func (a *App) printInvitation(ctx context.Context, to invitee) error {
 		return err
 	}
 	storage := "POOL"
-	if own, err := agent.LoadConfig(install.AgentFile); err == nil {
+	if own, err := conf.Load(install.AgentFile); err == nil {
 		storage = own.Pools[0].Name
 		if own.Writable.Engine != "" {
 			storage += " --writable"

@@ -12,7 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/hostparts"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/internal/display"
@@ -28,7 +29,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 		return err
 	}
 	var served []string
-	if err := withDeparture(ctx, pools, func(d *agent.Departure) error { served = d.Served(); return nil }); err != nil {
+	if err := withDeparture(ctx, pools, func(d *rootcmd.Departure) error { served = d.Served(); return nil }); err != nil {
 		return err
 	}
 	ending := d.askToLeave(ctx, served)
@@ -37,7 +38,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 		return err
 	}
 	if d.agent != nil && !c.DryRun {
-		if announcement, err := agent.AnnounceDeparture(d.agent.Defaults(), ending != nil); err == nil { // otherwise the agent unmounts the datasets
+		if announcement, err := rootcmd.AnnounceDeparture(d.agent.Defaults(), ending != nil); err == nil { // otherwise the agent unmounts the datasets
 			defer announcement.Close() //nolint:errcheck // the lock ends with the process
 		}
 	}
@@ -52,7 +53,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 		{"stop and disable tarn's units", install.StopAll},
 		{"remove the NFS exports", d.removeExports},
 		{"give the datasets back", func(ctx context.Context) error {
-			return withDeparture(ctx, pools, func(d *agent.Departure) error {
+			return withDeparture(ctx, pools, func(d *rootcmd.Departure) error {
 				defer printBricks(a.Stdout, d)
 				d.KeepCopies(copies)
 				followLateMoves(a.Stdout, d, ending)
@@ -68,7 +69,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 }
 
 // followLateMoves makes the datasets read-only whose shares have moved away since the plan, and says so.
-func followLateMoves(w io.Writer, d *agent.Departure, ended *tarnv1.LeaveResponse) {
+func followLateMoves(w io.Writer, d *rootcmd.Departure, ended *tarnv1.LeaveResponse) {
 	planned := d.Copies()
 	d.Follow(ended)
 	for _, l := range d.Datasets {
@@ -81,7 +82,7 @@ func followLateMoves(w io.Writer, d *agent.Departure, ended *tarnv1.LeaveRespons
 // retire ends root's consent to backups, and renames the configuration.
 func (d daemons) retire(ctx context.Context) error {
 	if d.agent != nil {
-		if err := agent.ForgetBackups(d.agent.Defaults()); err != nil {
+		if err := rootcmd.ForgetBackups(d.agent.Defaults()); err != nil {
 			return err
 		}
 	}
@@ -92,7 +93,7 @@ func (d daemons) removeExports(ctx context.Context) error {
 	if d.agent == nil {
 		return nil
 	}
-	return d.agent.RemoveExports(ctx)
+	return rootcmd.RemoveExports(ctx, *d.agent)
 }
 
 // askToLeave returns the cluster's plan for this host's shares, or nil if there is none.
@@ -100,7 +101,7 @@ func (d daemons) askToLeave(ctx context.Context, served []string) *tarnv1.LeaveR
 	if d.agent == nil || d.agent.Offsite.Enabled {
 		return nil
 	}
-	plan, _ := agent.Leave(ctx, d.agent.Defaults(), served, true) // leaving needs no cluster, and the plan says what that means
+	plan, _ := hostparts.Leave(ctx, d.agent.Defaults(), served, true) // leaving needs no cluster, and the plan says what that means
 	return plan
 }
 
@@ -113,7 +114,7 @@ func (d daemons) endShares(ctx context.Context, plan *tarnv1.LeaveResponse, serv
 	if err := install.Systemctl(ctx, "stop", install.AgentUnit); err != nil {
 		return nil, err
 	}
-	ended, err := agent.Leave(ctx, d.agent.Defaults(), served, false)
+	ended, err := hostparts.Leave(ctx, d.agent.Defaults(), served, false)
 	if err != nil {
 		return nil, command.Fail(command.ExitCode(err), "the cluster may not have ended this host's shares: %w", err).
 			Next("repeat the command; or stay, with `systemctl start %s`", install.AgentUnit)
@@ -132,11 +133,11 @@ func (d daemons) pools(ctx context.Context) (names []string, err error) {
 	return names, nil
 }
 
-func withDeparture(ctx context.Context, pools []string, use func(*agent.Departure) error) error {
+func withDeparture(ctx context.Context, pools []string, use func(*rootcmd.Departure) error) error {
 	if len(pools) == 0 {
 		return nil
 	}
-	d, err := agent.PlanDeparture(ctx, pools)
+	d, err := rootcmd.PlanDeparture(ctx, pools)
 	if err != nil {
 		return command.Fail(command.ExitFailure, "%w", err).Next("import the pool, or take its [[pool]] out of %s; then repeat the command", install.AgentFile)
 	}
@@ -146,7 +147,7 @@ func withDeparture(ctx context.Context, pools []string, use func(*agent.Departur
 // agreeToLeave prints the plan and asks for confirmation. It fails while programs have files open in
 // the datasets. copies are the replicas that the plan makes read-only.
 func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, ending *tarnv1.LeaveResponse) (copies map[string]bool, err error) {
-	err = withDeparture(ctx, pools, func(d *agent.Departure) error {
+	err = withDeparture(ctx, pools, func(d *rootcmd.Departure) error {
 		d.Follow(ending)
 		copies = d.Copies()
 		printDeparture(a.Stdout, d)
@@ -164,7 +165,7 @@ func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, end
 	return copies, a.Confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine.")
 }
 
-func printDeparture(w io.Writer, d *agent.Departure) {
+func printDeparture(w io.Writer, d *rootcmd.Departure) {
 	for _, l := range d.Datasets {
 		if l.OfBackup() {
 			fmt.Fprintf(w, "%s belongs to a backup, and only loses tarn's properties\n", l.Name)
@@ -197,7 +198,7 @@ func printDeparture(w io.Writer, d *agent.Departure) {
 }
 
 // printRemains prints the things that leaving does not remove, and how to remove them.
-func printRemains(w io.Writer, d *agent.Departure, bound []string) {
+func printRemains(w io.Writer, d *rootcmd.Departure, bound []string) {
 	for _, err := range d.Unmounted {
 		fmt.Fprintf(w, "not mounted: %s\n", command.Printable(err.Error()))
 	}
@@ -213,7 +214,7 @@ func printRemains(w io.Writer, d *agent.Departure, bound []string) {
 }
 
 // printEnding prints the fate of the shares that are active on this host.
-func printEnding(w io.Writer, d *agent.Departure, ending *tarnv1.LeaveResponse) {
+func printEnding(w io.Writer, d *rootcmd.Departure, ending *tarnv1.LeaveResponse) {
 	backups := map[string]bool{}
 	for _, l := range d.Datasets {
 		backups[l.ShareID()] = l.OfBackup()

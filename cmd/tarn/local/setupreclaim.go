@@ -7,7 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 )
@@ -22,7 +23,7 @@ func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
 	if err := d.checkReclaim(ctx, pool, former); err != nil {
 		return err
 	}
-	all, err := agent.PlanReclaim(ctx, *d.agent, pool, former)
+	all, err := rootcmd.PlanReclaim(ctx, *d.agent, pool, former)
 	if err != nil {
 		return err
 	}
@@ -38,7 +39,7 @@ func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
 			return err
 		}
 	}
-	steps := []step{{"make the datasets of " + pool + " this host's replicas", func(ctx context.Context) error { return agent.Reclaim(ctx, *d.agent, pool, former, all) }}}
+	steps := []step{{"make the datasets of " + pool + " this host's replicas", func(ctx context.Context) error { return rootcmd.Reclaim(ctx, *d.agent, pool, former, all) }}}
 	if former == pool {
 		return c.runSteps(ctx, a, steps)
 	}
@@ -65,7 +66,7 @@ func (d daemons) checkReclaim(ctx context.Context, pool, former string) error {
 	case former != pool && slices.Contains(imported, former):
 		return command.Fail(command.ExitRefused, "pool %s is still imported, and its shares could be written", former).
 			Next("stop %s, send the last changes, run `zpool export %s`, and repeat the command", install.AgentUnit, former)
-	case !slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == former || p.Name == pool && p.FormerName == former }):
+	case !slices.ContainsFunc(d.agent.Pools, func(p conf.PoolConfig) bool { return p.Name == former || p.Name == pool && p.FormerName == former }):
 		return command.Fail(command.ExitNotFound, "this host has not used a pool %s", former).Next("give --was with the name that `tarn pool list` has")
 	}
 	return nil

@@ -14,7 +14,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
@@ -53,7 +54,7 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 			return nil, err
 		}
 		if s.Writable {
-			all = append(all, engineSteps(ctx, agent.ExportConfig{})...)
+			all = append(all, engineSteps(ctx, conf.ExportConfig{})...)
 		}
 		if !s.Offsite {
 			all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS})
@@ -100,7 +101,7 @@ func recallReplicas(ctx context.Context) error {
 		return err
 	}
 	d.agent.Logger = slog.New(slog.DiscardHandler)
-	return agent.RecallAdopted(ctx, *d.agent)
+	return rootcmd.RecallAdopted(ctx, *d.agent)
 }
 
 func hasIdentity(dir string) bool { return install.Exists(filepath.Join(dir, identity.CertFile)) }
@@ -286,7 +287,7 @@ func (a *App) startAgent() step { return a.start(install.AgentUnit, agentLacks) 
 
 // agentLacks returns why the agent is not ready, or "".
 func agentLacks(ctx context.Context) string {
-	cfg, err := agent.LoadConfig(install.AgentFile)
+	cfg, err := conf.Load(install.AgentFile)
 	if err != nil {
 		return err.Error()
 	}

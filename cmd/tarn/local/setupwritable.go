@@ -7,7 +7,8 @@ import (
 	"net"
 	"path/filepath"
 
-	"tarn/agent"
+	"tarn/agent/conf"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/install"
 )
 
@@ -40,7 +41,7 @@ func (c *SetupCmd) addWritable(ctx context.Context, a *App) error {
 }
 
 // engineSteps returns the steps that prepare systemd for the engine of writable shares.
-func engineSteps(ctx context.Context, e agent.ExportConfig) []step {
+func engineSteps(ctx context.Context, e conf.ExportConfig) []step {
 	steps := []step{{"let the helper run GlusterFS and NFS-Ganesha for writable shares, which are experimental", install.AllowWritable}}
 	if install.IdleGanesha(ctx, e) {
 		steps = append(steps, step{"stop and disable " + install.GaneshaUnit + ", which exports nothing and competes for port 2049", func(ctx context.Context) error {
@@ -51,7 +52,7 @@ func engineSteps(ctx context.Context, e agent.ExportConfig) []step {
 }
 
 // printBricks says where the files of writable shares are, in the datasets that are mounted.
-func printBricks(w io.Writer, d *agent.Departure) {
+func printBricks(w io.Writer, d *rootcmd.Departure) {
 	for _, l := range d.Datasets {
 		if brick := filepath.Join(l.Dataset.Mountpoint, "brick"); install.Exists(filepath.Join(brick, ".glusterfs")) {
 			fmt.Fprintf(w, "the files of a writable share are in %s; leave out its directory .glusterfs when you copy them\n", brick)

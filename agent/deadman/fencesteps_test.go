@@ -1,4 +1,4 @@
-package agent
+package deadman
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/lease"
 )
 
@@ -81,7 +82,7 @@ func checkFence(t *testing.T, s *troubledSteps, shares int) {
 	var armed []lease.Armed
 	for i := range shares {
 		id := fmt.Sprint("r", i)
-		armed = append(armed, lease.Armed{Target: lease.Target{Engine: StorageZFS, Dataset: "tank/" + id, Replica: id}, Deadline: length})
+		armed = append(armed, lease.Armed{Target: lease.Target{Engine: conf.StorageZFS, Dataset: "tank/" + id, Replica: id}, Deadline: length})
 	}
 	order, _ := json.Marshal(map[string]any{"seq": 1, "arm": armed, "grace": grace})
 	ctx, cancel := context.WithTimeout(t.Context(), length+grace)

@@ -1,4 +1,4 @@
-package agent
+package conf
 
 import (
 	"fmt"
@@ -22,10 +22,6 @@ const (
 	StorageZFS = "zfs"
 )
 
-// LoadConfig reads an agent.toml, applies Defaults and validates the result. The error lists every
-// problem, and gives the line numbers of unknown keys.
-func LoadConfig(path string) (Config, error) { return config.Load[Config](path) }
-
 // Validate returns every rule that c breaks, each naming its key. It expects
 // Defaults to have been applied.
 func (c Config) Validate() []error {
@@ -38,7 +34,7 @@ func (c Config) Validate() []error {
 	v.Check(c.Storage == StorageDir || c.Storage == StorageZFS, "storage: this build has no engine %q: use zfs, or dir for a playground", c.Storage)
 	v.Listens("listen", c.Listen)
 	if c.Offsite.Enabled {
-		v.Check(c.Export.Server == exportNone && c.Gossip.Bind+c.Stream.PlainListen+c.Writable.Engine == "" && len(c.Interfaces) == 0,
+		v.Check(c.Export.Server == ExportNone && c.Gossip.Bind+c.Stream.PlainListen+c.Writable.Engine == "" && len(c.Interfaces) == 0,
 			"offsite: such a host opens no port: remove export, gossip, interface, writable and stream.plain_listen")
 	} else {
 		v.Reachable("advertise", c.Advertise)
@@ -115,20 +111,20 @@ func (c Config) validateHelper(v *config.Problems) {
 		"helper.socket and helper.deadman_socket are absolute paths of less than 100 bytes")
 	v.Check(filepath.IsAbs(h.DataDir), "helper.data_dir is %q, an absolute path is needed", h.DataDir)
 	v.Check(c.Storage == StorageZFS, "helper is for storage zfs: directories need no rights; remove the table")
-	v.Check(c.Export.Server != exportEmbedded, "export.server embedded runs in the agent, which has no rights with a helper: use kernel or ganesha")
+	v.Check(c.Export.Server != ExportEmbedded, "export.server embedded runs in the agent, which has no rights with a helper: use kernel or ganesha")
 }
 
 func (e ExportConfig) validate(v *config.Problems) {
 	switch e.Server {
-	case exportNone:
-		v.Check(e == ExportConfig{Server: exportNone}, "export: with server none nothing else is set: name a server: embedded, kernel or ganesha")
-	case exportEmbedded:
+	case ExportNone:
+		v.Check(e == ExportConfig{Server: ExportNone}, "export: with server none nothing else is set: name a server: embedded, kernel or ganesha")
+	case ExportEmbedded:
 		addr, err := netip.ParseAddrPort(e.Listen)
 		v.Check(err == nil && addr.Port() != 0, "export.listen is %q, IP:port is needed with server embedded", e.Listen)
 		v.Check(e.ExportsDir == "" && e.Bus == "", "export.exports_dir and export.bus are for other servers than embedded")
-	case exportKernel:
+	case ExportKernel:
 		v.Check(e.Listen == "" && e.Bus == "", "export.listen and export.bus are not for server kernel")
-	case exportGanesha:
+	case ExportGanesha:
 		v.Check((e.Listen == "") != (e.ExportsDir == ""),
 			"export: server ganesha needs listen, for one that the agent runs, or exports_dir, for one that is there; not both")
 		if e.Listen != "" {
@@ -233,10 +229,35 @@ func (s StreamConfig) validate(v *config.Problems) {
 	v.Check(len(s.PlainNetworks) > 0, "stream.plain_listen needs stream.plain_networks: the networks that are trusted")
 }
 
-func (s StreamConfig) networks() []netip.Prefix {
+func (s StreamConfig) Networks() []netip.Prefix {
 	list := make([]netip.Prefix, len(s.PlainNetworks))
 	for i, n := range s.PlainNetworks {
 		list[i] = netip.Prefix(n)
 	}
 	return list
+}
+
+// Load reads an agent.toml, applies Defaults and validates the result. The error lists every
+// problem, and gives the line numbers of unknown keys.
+func Load(path string) (Config, error) { return config.Load[Config](path) }
+
+// maxTags limits the interface tags of a host, so that they fit into one capability value.
+const maxTags = 30
+
+func (c Config) validateInterfaces(v *config.Problems) {
+	var tags []string
+	for i, link := range c.Interfaces {
+		key := fmt.Sprintf("interface[%d].", i)
+		v.Check(link.Name != "" && len(link.Name) < 128, "%sname is %q, one that `ip link` shows is needed", key, link.Name)
+		v.Check(len(link.Tags) > 0, "%stags: at least one is needed, such as the name of an address pool", key)
+		for _, tag := range link.Tags {
+			v.Check(config.IsTag(tag), "%stags: %q must have %s", key, tag, config.TagRule)
+			v.Check(!slices.Contains(tags, tag), "%stags: %q is given twice", key, tag)
+			tags = append(tags, tag)
+		}
+	}
+	v.Check(len(tags) <= maxTags, "interface: there are %d tags, %d are allowed", len(tags), maxTags)
+	v.Check(len(c.Interfaces) == 0 || c.Export.Server != ExportNone, "interface: addresses need an NFS server: set export.server")
+	v.Check(len(c.Interfaces) == 0 || c.Lease.Duration-2*c.Lease.Renew >= 2*time.Second,
+		"interface: addresses expire in whole seconds: lease.duration must be 2s longer than twice lease.renew")
 }

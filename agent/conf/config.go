@@ -1,4 +1,4 @@
-package agent
+package conf
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"net"
 	"path"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"tarn/agent/endpoint"
@@ -68,7 +69,7 @@ type Config struct {
 	// The remaining fields are set by the calling program, not in the file. All are optional.
 
 	// DeadmanCommand is the program and arguments that start the dead-man; the data directory is
-	// appended. The program must call RunDeadman. If it is empty, no dead-man runs, and an expired
+	// appended. The program must call deadman.Run. If it is empty, no dead-man runs, and an expired
 	// lease does not prove that the host has stopped writing.
 	DeadmanCommand []string `toml:"-"`
 	// Logger receives the agent's messages. Nil: one made from Log, on stderr.
@@ -241,7 +242,7 @@ func (c Config) Defaults() Config {
 	c.Helper.DeadmanSocket = cmp.Or(c.Helper.DeadmanSocket, c.Helper.Socket)
 	c.Helper.User = cmp.Or(c.Helper.User, "tarn-agent")
 	c.Helper.DataDir = cmp.Or(c.Helper.DataDir, "/var/lib/tarn-helper")
-	c.Export.Server = cmp.Or(c.Export.Server, exportNone)
+	c.Export.Server = cmp.Or(c.Export.Server, ExportNone)
 	c.Gossip = c.Gossip.Defaults(c.PKIDir)
 	c.Admin.Listen = cmp.Or(c.Admin.Listen, "127.0.0.1:7411")
 	c.Lease.Duration = cmp.Or(c.Lease.Duration, 10*time.Second)
@@ -270,8 +271,8 @@ func (c Config) Defaults() Config {
 	return c
 }
 
-// pool returns the configuration of the named pool; ok is false if the host has no such pool.
-func (c Config) pool(name string) (p PoolConfig, ok bool) {
+// Pool returns the configuration of the named pool; ok is false if the host has no such pool.
+func (c Config) Pool(name string) (p PoolConfig, ok bool) {
 	for _, p := range c.Pools {
 		if p.Name == name {
 			return p, true
@@ -280,13 +281,28 @@ func (c Config) pool(name string) (p PoolConfig, ok bool) {
 	return PoolConfig{}, false
 }
 
-// root returns the name of the parent dataset of all replicas in a pool.
-func (c Config) root(pool string) string { return path.Join(pool, c.Base) }
+// Root returns the name of the parent dataset of all replicas in a pool.
+func (c Config) Root(pool string) string { return path.Join(pool, c.Base) }
 
-// dataset returns the name of an assigned replica's dataset.
-func (c Config) dataset(as *tarnv1.Assignment) string { return cmp.Or(c.place(as), c.belowBase(as)) }
+// Dataset returns the name of an assigned replica's dataset.
+func (c Config) Dataset(as *tarnv1.Assignment) string { return cmp.Or(c.Place(as), c.BelowBase(as)) }
 
-// belowBase returns the name that an assigned replica's dataset has unless it is in place.
-func (c Config) belowBase(as *tarnv1.Assignment) string {
-	return path.Join(c.root(as.GetPool()), as.GetReplicaId())
+// BelowBase returns the name that an assigned replica's dataset has unless it is in place.
+func (c Config) BelowBase(as *tarnv1.Assignment) string {
+	return path.Join(c.Root(as.GetPool()), as.GetReplicaId())
+}
+
+// Place returns the name of an assigned replica's dataset if that is in place, and otherwise "".
+func (c Config) Place(as *tarnv1.Assignment) string {
+	if strings.HasPrefix(as.GetDataset(), c.Root(as.GetPool())+"/") {
+		return ""
+	}
+	return as.GetDataset()
+}
+
+func (c Config) PoolNames() (names []string) {
+	for _, p := range c.Pools {
+		names = append(names, p.Name)
+	}
+	return names
 }

@@ -1,4 +1,4 @@
-package agent
+package conf
 
 import (
 	"cmp"
@@ -10,19 +10,19 @@ import (
 
 // Values of fence.class.
 const (
-	classNone     = "none"
-	classHelper   = "helper"
-	classKernel   = "kernel"
-	classWatchdog = "watchdog"
+	ClassNone     = "none"
+	ClassHelper   = "helper"
+	ClassKernel   = "kernel"
+	ClassWatchdog = "watchdog"
 )
 
 func (f FenceConfig) defaults() FenceConfig {
-	f.Class = cmp.Or(f.Class, classHelper)
+	f.Class = cmp.Or(f.Class, ClassHelper)
 	switch f.Class {
-	case classWatchdog:
+	case ClassWatchdog:
 		f.Watchdog = cmp.Or(f.Watchdog, "/dev/watchdog")
 		f.WatchdogTimeout = cmp.Or(f.WatchdogTimeout, 2*time.Second)
-	case classKernel:
+	case ClassKernel:
 		f.Nft = cmp.Or(f.Nft, "/usr/sbin/nft")
 		if len(f.Ports) == 0 {
 			f.Ports = []int{2049}
@@ -31,12 +31,12 @@ func (f FenceConfig) defaults() FenceConfig {
 	return f
 }
 
-// backing returns the watchdog or packet filter that backs up the dead-man in this fence class.
-func (f FenceConfig) backing() lease.Backing {
+// Backing returns the watchdog or packet filter that backs up the dead-man in this fence class.
+func (f FenceConfig) Backing() lease.Backing {
 	switch f.Class {
-	case classWatchdog:
+	case ClassWatchdog:
 		return lease.Backing{Watchdog: &lease.WatchdogConfig{Device: f.Watchdog, Timeout: f.WatchdogTimeout}}
-	case classKernel:
+	case ClassKernel:
 		return lease.Backing{Filter: &lease.FilterConfig{Nft: []string{f.Nft}, Ports: f.Ports}}
 	}
 	return lease.Backing{}
@@ -44,13 +44,13 @@ func (f FenceConfig) backing() lease.Backing {
 
 func (f FenceConfig) validate(v *config.Problems, margin time.Duration) {
 	switch f.Class {
-	case classNone, classHelper, classKernel, classWatchdog:
+	case ClassNone, ClassHelper, ClassKernel, ClassWatchdog:
 	default:
 		v.Check(false, "fence.class is %q, watchdog, kernel, helper and none are allowed", f.Class)
 	}
-	v.Check(f.Class == classWatchdog || f.Watchdog == "" && f.WatchdogTimeout == 0, "fence.watchdog and fence.watchdog_timeout are for class watchdog")
-	v.Check(f.Class == classKernel || len(f.Ports) == 0 && f.Nft == "", "fence.ports and fence.nft are for class kernel")
-	b := f.backing()
+	v.Check(f.Class == ClassWatchdog || f.Watchdog == "" && f.WatchdogTimeout == 0, "fence.watchdog and fence.watchdog_timeout are for class watchdog")
+	v.Check(f.Class == ClassKernel || len(f.Ports) == 0 && f.Nft == "", "fence.ports and fence.nft are for class kernel")
+	b := f.Backing()
 	if b.Watchdog != nil {
 		if err := b.Watchdog.Validate(); err != nil {
 			v.Check(false, "fence: %w", err)
@@ -64,3 +64,7 @@ func (f FenceConfig) validate(v *config.Problems, margin time.Duration) {
 		}
 	}
 }
+
+// TargetAddress is the lease.Target.Engine of a writable share's replica. Its lease covers only the
+// service address, so the dead-man leaves the dataset alone.
+const TargetAddress = "address"

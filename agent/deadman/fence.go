@@ -1,11 +1,10 @@
-package agent
+package deadman
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path"
 	"strings"
 	"sync"
@@ -13,8 +12,10 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"tarn/agent/conf"
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
+	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/lease"
 	"tarn/agent/naming"
@@ -32,13 +33,6 @@ const (
 	fenceTimeout = 10 * time.Second
 	killTimeout  = time.Minute
 )
-
-// RunDeadman is the main function of the dead-man process, which Config.DeadmanCommand starts. It
-// fences datasets when their lease ends, even if the agent is stopped or dead. dir is the agent's data
-// directory, the command's last argument.
-func RunDeadman(dir string, log *slog.Logger) error {
-	return lease.DeadmanMain(dir, newFencer(dir).fence, log)
-}
 
 // fencer has the steps of a fence. They rely only on files and on the kernel, not on the agent.
 type fencer struct {
@@ -62,7 +56,7 @@ func newFencer(dir string) fencer {
 // Clients are cut off first, so that they wait and get no errors. The file system is fenced after half of grace at the
 // latest, even if that has failed or hangs.
 func (f fencer) fence(t lease.Target, grace time.Duration) error {
-	if t.Engine == targetAddress {
+	if t.Engine == conf.TargetAddress {
 		return inTime(func(ctx context.Context) error { return gluster.Sever(ctx, f.dir, t.Dataset) })
 	}
 	headStart, cancel := context.WithTimeout(context.Background(), min(severTimeout, cmp.Or(grace/2, severTimeout)))
@@ -92,7 +86,7 @@ func (f fencer) fence(t lease.Target, grace time.Duration) error {
 
 // current returns the target under its present name. With doubt, it may be mounted under another one.
 func (f fencer) current(ctx context.Context, t lease.Target) (_ lease.Target, doubt bool) {
-	if t.Replica == "" || t.Engine != StorageZFS {
+	if t.Replica == "" || t.Engine != conf.StorageZFS {
 		return t, false
 	}
 	t.Dataset = f.locate(ctx, t.Replica, t.Dataset)
@@ -172,7 +166,7 @@ func (f fencer) fenceIfRenamed(t lease.Target) error {
 // fenceNewcomers fences the datasets below a container that were about to become members. Their mark lets
 // them join when the group is served here again.
 func fenceNewcomers(t lease.Target) error {
-	if t.Container.Root == "" || t.Engine != StorageZFS {
+	if t.Container.Root == "" || t.Engine != conf.StorageZFS {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
@@ -191,7 +185,7 @@ func fenceNewcomers(t lease.Target) error {
 		Assigned: func(string) bool { return true },
 		Predates: tree.CreationTimes{}.Before(ctx, storage, t.Container.Since),
 	})
-	err = unlessMissing(err)
+	err = hostparts.UnlessMissing(err)
 	fenced := map[string]bool{}
 	for _, d := range survey.GetFound() {
 		if fenced[d.GetName()] = true; !fenced[path.Dir(d.GetName())] { // a fence covers the datasets below it
@@ -206,7 +200,7 @@ func fenceDataset(t lease.Target) error {
 	switch t.Engine {
 	case "":
 		return dirzfs.Fence(t.PoolDir, t.Dataset)
-	case StorageZFS:
+	case conf.StorageZFS:
 		// A separate timeout, so that a hung NFS server cannot use up the time of this step.
 		ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
 		defer cancel()

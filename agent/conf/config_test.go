@@ -1,10 +1,11 @@
-package agent
+package conf
 
 import (
 	"strings"
-	"tarn/internal/config"
 	"testing"
 	"time"
+
+	"tarn/internal/config"
 )
 
 const goodConfig = `
@@ -93,7 +94,7 @@ func TestConfigProblemsNameKeyAndLine(t *testing.T) {
 			t.Errorf("with %q: %v, want %q", c.with, err, c.want)
 		}
 	}
-	if _, err := LoadConfig("/nonexistent/agent.toml"); err == nil {
+	if _, err := Load("/nonexistent/agent.toml"); err == nil {
 		t.Error("a missing file was accepted")
 	}
 }
@@ -122,4 +123,18 @@ func FuzzParseConfig(f *testing.F) {
 			t.Fatal("an invalid configuration was accepted")
 		}
 	})
+}
+
+func TestNFSAddress(t *testing.T) {
+	for export, want := range map[ExportConfig]string{
+		{Server: ExportKernel}:                             "s1:2049",
+		{Server: ExportGanesha, Listen: "[::]:12049"}:      "s1:12049",
+		{Server: ExportEmbedded, Listen: "192.0.2.1:2049"}: "192.0.2.1:2049",
+		{Server: ExportGanesha}:                            "",
+		{Server: ExportNone, Listen: "0.0.0.0:2049"}:       "",
+	} {
+		if got := (Config{ExportHost: "s1", Export: export}).NFSAddress(); got != want {
+			t.Errorf("%+v: %q, want %q", export, got, want)
+		}
+	}
 }

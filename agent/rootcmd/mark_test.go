@@ -1,9 +1,10 @@
-package agent
+package rootcmd
 
 import (
 	"strings"
 	"testing"
 
+	"tarn/agent/conf"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -17,7 +18,7 @@ func TestMarkTakesTheExactMember(t *testing.T) {
 	members := []zfs.Dataset{marked("tank/srv/app/db", "1"), marked("tank/srv/db", "2"), marked("tank/srv/db/log", "3"), marked("tank/srv/db2", "4")}
 	for root, shares := range map[string]map[string]string{
 		"tank/srv":      {"group": "srv"},
-		"tank/tarn/own": {"group": "srv", "group" + rootSuffix: "tank/srv"},
+		"tank/tarn/own": {"group": "srv", "group" + conf.RootSuffix: "tank/srv"},
 	} {
 		for name, want := range map[string]string{"srv/db": "tank/srv/db tank/srv/db/log", "srv/app": "tank/srv/app/db", "srv/log": "", "srv/d": ""} {
 			found, err := named(append([]zfs.Dataset{marked(root, "group")}, members...), shares, name)

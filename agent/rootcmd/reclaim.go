@@ -1,4 +1,4 @@
-package agent
+package rootcmd
 
 import (
 	"cmp"
@@ -7,9 +7,12 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/place"
+	"tarn/internal/durable"
 	"tarn/zfs"
 )
 
@@ -26,17 +29,17 @@ type Reclaimed struct {
 
 // PlanReclaim returns the datasets of a pool that have the names of this host's replicas, and their marks as received
 // ones. former is the pool's earlier name, or the same.
-func PlanReclaim(ctx context.Context, cfg Config, pool, former string) (all []Reclaimed, err error) {
-	err = withPool(ctx, pool, func(storage Storage, list []zfs.Dataset) error {
+func PlanReclaim(ctx context.Context, cfg conf.Config, pool, former string) (all []Reclaimed, err error) {
+	err = withPool(ctx, pool, func(storage conf.Storage, list []zfs.Dataset) error {
 		for _, d := range list {
 			mark := d.User[naming.MarkReplica]
-			recorded, _, err := place.Recorded(cfg.rootDir(), mark.Value)
+			recorded, _, err := place.Recorded(cfg.RootDir(), mark.Value)
 			if err != nil {
 				return err
 			}
-			source := d.User[naming.MarkSource].Source == zfs.SourceReceived && place.WasSource(cfg.rootDir(), mark.Value, former+strings.TrimPrefix(d.Name, pool), d.Name)
+			source := d.User[naming.MarkSource].Source == zfs.SourceReceived && place.WasSource(cfg.RootDir(), mark.Value, former+strings.TrimPrefix(d.Name, pool), d.Name)
 			placed := source || recorded == d.Name || recorded == former+strings.TrimPrefix(d.Name, pool)
-			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.root(pool)+"/") {
+			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.Root(pool)+"/") {
 				continue
 			}
 			versions, err := storage.Versions(ctx, d.Name)
@@ -52,12 +55,12 @@ func PlanReclaim(ctx context.Context, cfg Config, pool, former string) (all []Re
 
 // Reclaim makes the received marks of the datasets their own. The agent and the helper learn a pool's new name from
 // their configuration, when they are started again.
-func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaimed) error {
+func Reclaim(ctx context.Context, cfg conf.Config, pool, former string, all []Reclaimed) error {
 	planned := map[string]bool{}
 	for _, r := range all {
 		planned[r.Dataset] = true
 	}
-	return withPool(ctx, pool, func(storage Storage, list []zfs.Dataset) (err error) {
+	return withPool(ctx, pool, func(storage conf.Storage, list []zfs.Dataset) (err error) {
 		for _, d := range slices.Backward(list) { // a group's share comes after its members
 			if planned[d.Name] {
 				err = errors.Join(err, ownMarks(ctx, storage, d.Name))
@@ -75,20 +78,8 @@ func Reclaim(ctx context.Context, cfg Config, pool, former string, all []Reclaim
 	})
 }
 
-// openRecordOfPlaces opens root's record, and first gives it the new names of renamed pools.
-func (c Config) openRecordOfPlaces(settings place.Config) (*place.Store, error) {
-	for _, p := range c.Pools {
-		if _, reused := c.pool(p.FormerName); p.FormerName != "" && !reused {
-			if err := place.RenamePool(settings.Dir, p.FormerName, p.Name); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return place.Open(settings)
-}
-
 // ownMarks sets a dataset's received marks locally, tarn:replica last.
-func ownMarks(ctx context.Context, storage Storage, name string) error {
+func ownMarks(ctx context.Context, storage conf.Storage, name string) error {
 	all, err := storage.AllProperties(ctx, name, false)
 	marks := map[string]string{}
 	for prop, p := range all[name] {
@@ -102,7 +93,7 @@ func ownMarks(ctx context.Context, storage Storage, name string) error {
 	return storage.Set(ctx, name, map[string]string{naming.MarkReplica: all[name][naming.MarkReplica].Value})
 }
 
-func withPool(ctx context.Context, pool string, use func(Storage, []zfs.Dataset) error) error {
+func withPool(ctx context.Context, pool string, use func(conf.Storage, []zfs.Dataset) error) error {
 	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: inventory.UserProperties()})
 	if err != nil {
 		return err
@@ -113,3 +104,13 @@ func withPool(ctx context.Context, pool string, use func(Storage, []zfs.Dataset)
 	}
 	return errors.Join(err, storage.Close())
 }
+
+// RecallAdopted rebuilds the helper's record of adopted datasets and of replicas in place from the marks
+// on the pools, so that they keep their mountpoints in a new installation. It must run as root, before
+// the helper starts.
+func RecallAdopted(ctx context.Context, cfg conf.Config) error {
+	return hostparts.Recall(ctx, cfg, cfg.Pools)
+}
+
+// AskRecall makes the helper do that for one pool when it starts next. It requires root.
+func AskRecall(cfg conf.Config, pool string) error { return durable.Replace(cfg.RecallFile(pool), nil) }

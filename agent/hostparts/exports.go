@@ -1,9 +1,8 @@
-package agent
+package hostparts
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -11,22 +10,11 @@ import (
 	"path/filepath"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
-	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 )
-
-// Values of export.server.
-const (
-	exportNone     = "none"
-	exportEmbedded = "embedded"
-	exportKernel   = "kernel"
-	exportGanesha  = "ganesha"
-)
-
-// endpointRecords, in the data directory of the process that runs as root, is endpoint.Config.Records.
-const endpointRecords = "endpoints"
 
 // Exporter serves shares to clients. Run keeps the necessary servers running until its context ends.
 type Exporter interface {
@@ -39,24 +27,16 @@ type Exporter interface {
 	Features(ctx context.Context) (map[string]string, error)
 }
 
-// newExporter returns a client of the helper if one is configured, and a local exporter otherwise.
-func newExporter(cfg Config, l *hostLease) (Exporter, error) {
-	if cfg.Helper.Socket != "" {
-		return privsep.Client{Socket: cfg.Helper.Socket}, nil
-	}
-	return openExports(cfg, l.mayServe, cfg.Logger)
-}
-
-// openExports creates the host's main NFS server and wraps it in an endpoint.Host, which adds service
+// OpenExports creates the host's main NFS server and wraps it in an endpoint.Host, which adds service
 // addresses and share servers.
-func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) (*endpoint.Host, error) {
+func OpenExports(cfg conf.Config, serving func(string, bool) bool, log *slog.Logger) (*endpoint.Host, error) {
 	own, err := openServer(cfg, serving, log)
 	if err != nil {
 		return nil, err
 	}
 	return endpoint.NewHost(own, endpoint.Config{
-		Dir: endpoint.DirOf(cfg.DataDir), Records: filepath.Join(cfg.DataDir, endpointRecords), Interfaces: cfg.Interfaces,
-		FenceServers: cfg.Fence.Class == classKernel, Clock: cfg.Clock, Logger: log,
+		Dir: endpoint.DirOf(cfg.DataDir), Records: filepath.Join(cfg.DataDir, conf.EndpointRecords), Interfaces: cfg.Interfaces,
+		FenceServers: cfg.Fence.Class == conf.ClassKernel, Clock: cfg.Clock, Logger: log,
 		Open: func(p endpoint.Place) (endpoint.Server, error) {
 			return openServerAt(p, cfg, serving, log.With("address", p.Address))
 		},
@@ -64,25 +44,25 @@ func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) 
 }
 
 // openServerAt creates an NFS server of the configured kind for one endpoint.
-func openServerAt(p endpoint.Place, cfg Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
+func openServerAt(p endpoint.Place, cfg conf.Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
 	e, host := cfg.Export, p.Address.String()
 	table := filepath.Join(p.Dir, "exports-"+e.Server+".json")
 	listen := netip.AddrPortFrom(netip.PrefixFrom(p.Address, 0).Masked().Addr(), 2049)
 	switch e.Server {
-	case exportEmbedded:
+	case conf.ExportEmbedded:
 		return export.NewEmbedded(export.EmbeddedConfig{
 			Table: table, Key: filepath.Join(cfg.DataDir, "nfs.key"), Host: host, Listen: listen.String(), Namespace: p.Namespace,
 			Serving: serving, AnyPort: e.AnyPort, Logger: log,
 		})
-	case exportKernel:
+	case conf.ExportKernel:
 		return export.NewNfsd(export.NfsdConfig{
 			Table: table, Dir: p.Dir, Host: host, Namespace: p.Namespace, Threads: cmp.Or(e.Threads, 8), Grace: p.Grace, AnyPort: e.AnyPort, Logger: log,
 			Clients: p.Clients, Awaited: p.Awaited,
 		})
-	case exportGanesha:
+	case conf.ExportGanesha:
 		return export.NewGanesha(export.GaneshaConfig{
 			Table: table, Dir: filepath.Join(p.Dir, "ganesha"), Host: host, Listen: listen, Namespace: p.Namespace,
-			AnyPort: e.AnyPort, Mounts: cfg.Storage == StorageZFS, Logger: log,
+			AnyPort: e.AnyPort, Mounts: cfg.Storage == conf.StorageZFS, Logger: log,
 		})
 	}
 	return nil, fmt.Errorf("export server %q serves no address", e.Server)
@@ -90,21 +70,21 @@ func openServerAt(p endpoint.Place, cfg Config, serving func(string, bool) bool,
 
 // openServer creates the host's main NFS server, of the kind that cfg names. Each kind has a separate
 // table file, so that it cannot mistake the exports of another kind for its own.
-func openServer(cfg Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
+func openServer(cfg conf.Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
 	e := cfg.Export
 	table := filepath.Join(cfg.DataDir, "exports-"+e.Server+".json")
 	switch e.Server {
-	case exportNone:
+	case conf.ExportNone:
 		return export.NewDirectory(export.DirectoryConfig{File: filepath.Join(cfg.DataDir, "exports.json"), Host: cfg.ExportHost})
-	case exportEmbedded:
+	case conf.ExportEmbedded:
 		return export.NewEmbedded(export.EmbeddedConfig{
 			Table: table, Key: filepath.Join(cfg.DataDir, "nfs.key"), Host: cfg.ExportHost, Listen: e.Listen,
 			Serving: serving, AnyPort: e.AnyPort, Logger: log,
 		})
-	case exportKernel:
+	case conf.ExportKernel:
 		return export.NewKernel(export.KernelConfig{Table: table, Host: cfg.ExportHost, Dir: e.ExportsDir, AnyPort: e.AnyPort})
-	case exportGanesha:
-		c := export.GaneshaConfig{Table: table, Host: cfg.ExportHost, AnyPort: e.AnyPort, Exports: e.ExportsDir, Bus: e.Bus, Mounts: cfg.Storage == StorageZFS, Logger: log}
+	case conf.ExportGanesha:
+		c := export.GaneshaConfig{Table: table, Host: cfg.ExportHost, AnyPort: e.AnyPort, Exports: e.ExportsDir, Bus: e.Bus, Mounts: cfg.Storage == conf.StorageZFS, Logger: log}
 		if e.Listen != "" {
 			var err error
 			if c.Listen, err = netip.ParseAddrPort(e.Listen); err != nil {
@@ -117,16 +97,10 @@ func openServer(cfg Config, serving func(string, bool) bool, log *slog.Logger) (
 	return nil, fmt.Errorf("this build has no export server %q", e.Server)
 }
 
-// RemoveExports removes all exports of a host whose agent and helper have stopped, so that waiting clients get an
-// error. It requires root.
-func (c Config) RemoveExports(ctx context.Context) error {
-	return errors.Join(export.Retire(ctx, c.rootDir()), os.RemoveAll(filepath.Join(c.rootDir(), endpointRecords)))
-}
-
 // CheckExports returns an error if the kernel's NFS server could not serve the replicas of some pool.
-func (c Config) CheckExports() error {
-	for _, p := range c.Pools {
-		dir := cmp.Or(p.Mountpoint, "/"+c.root(p.Name))
+func CheckExports(cfg conf.Config) error {
+	for _, p := range cfg.Pools {
+		dir := cmp.Or(p.Mountpoint, "/"+cfg.Root(p.Name))
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
 			return fmt.Errorf("NFSv4 clients cannot pass through %s: chmod 755 %[1]s", dir)
 		}

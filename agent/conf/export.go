@@ -1,0 +1,33 @@
+package conf
+
+import (
+	"net"
+	"net/netip"
+)
+
+// Values of export.server.
+const (
+	ExportNone     = "none"
+	ExportEmbedded = "embedded"
+	ExportKernel   = "kernel"
+	ExportGanesha  = "ganesha"
+)
+
+// NFSPort is the standard NFS port, which is probed unless export.listen is set.
+const NFSPort = "2049"
+
+// NFSAddress returns the host:port at which clients reach the host's NFS server. It is "" without a server, and for a
+// Ganesha that the agent does not run, whose port is unknown.
+func (c Config) NFSAddress() string {
+	listen, err := netip.ParseAddrPort(c.Export.Listen)
+	switch {
+	case c.Export.Server == ExportKernel:
+		return net.JoinHostPort(c.ExportHost, NFSPort)
+	case c.Export.Server == ExportNone || err != nil:
+		return ""
+	case listen.Addr().IsUnspecified():
+		_, port, _ := net.SplitHostPort(c.Export.Listen)
+		return net.JoinHostPort(c.ExportHost, port)
+	}
+	return c.Export.Listen
+}

@@ -1,0 +1,55 @@
+package conf
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// RootDir returns the data directory of the process that runs as root.
+func (c Config) RootDir() string {
+	if c.Helper.Socket != "" {
+		return c.Helper.DataDir
+	}
+	return c.DataDir
+}
+
+// HostIDFile, in the data directory, binds the directory to one host id.
+const HostIDFile = "host_id"
+
+// NodesFile, in the data directory, caches the addresses of all control-plane nodes.
+const NodesFile = "control_nodes"
+
+// LeavingFile, in the agent's data directory, announces a departure for as long as it is locked. It contains
+// TellCluster if the cluster is to end the host's shares.
+const LeavingFile, TellCluster = "leaving", "cluster"
+
+// EndpointRecords, in the data directory of the process that runs as root, is endpoint.Config.Records.
+const EndpointRecords = "endpoints"
+
+// ViewSocket, in the data directory, answers each connection with the LocalView in JSON.
+const ViewSocket = "view.sock"
+
+// `tarn mark` runs inside a database's lock or a guest's freeze, so it waits for neither the agent nor the control plane.
+// The agent and the command communicate through two files in the agent's data directory.
+
+const (
+	// NamesFile has the names of the shares that are active on this host, by id. A group's share stands for its members.
+	// For a tree whose root is a container it also has that dataset, by the id and RootSuffix.
+	NamesFile  = "names.json"
+	RootSuffix = "/"
+	// MarkedFile is touched before each mark. For MarkedFor after that, the agent's lists of snapshots may lack it.
+	MarkedFile = "marked"
+	MarkedFor  = 10 * time.Minute
+)
+
+func (c Config) ShareNames() (names map[string]string) {
+	text, _ := os.ReadFile(filepath.Join(c.DataDir, NamesFile)) // without it no share has a name
+	_ = json.Unmarshal(text, &names)
+	return names
+}
+
+func (c Config) RecallFile(pool string) string {
+	return filepath.Join(c.Defaults().Helper.DataDir, "recall."+pool)
+}

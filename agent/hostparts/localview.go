@@ -1,0 +1,58 @@
+package hostparts
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"path/filepath"
+	"time"
+
+	"tarn/agent/conf"
+)
+
+// Right is the reason why a host serves a share, or Stopped.
+type Right string
+
+// The values of Right.
+const (
+	Stopped   Right = "none"
+	ByLease   Right = "lease"
+	ByPledges Right = "pledges"
+	Standing  Right = "standing"
+)
+
+// LocalView is an agent's own account of its host.
+type LocalView struct {
+	Host string
+	// WithoutLeader is the time since a leader last answered, or since the agent's start. It is 0 while one answers.
+	WithoutLeader   time.Duration
+	CertificateEnds time.Time
+	// Shares are the shares that are active here, by name, without backups, writable shares and members.
+	Shares []LocalShare
+	// Copies and Backups count the other replicas at work.
+	Copies, Backups int
+	// Behind has, for each copy on an imported pool, its lag beyond one interval of snapshots. It is the longest duration
+	// during a transfer, or if the lag is unknown. It is 0 in the pause after a turn.
+	Behind []time.Duration
+}
+
+// LocalShare is a share that is active on this host.
+type LocalShare struct {
+	ID, Name, Dataset string
+	Right             Right
+	// Pledgeable is true if its copies can keep it served.
+	Pledgeable bool
+	// Error is set if it is stopped although the host may write it.
+	Error string
+}
+
+// ReadLocalView asks the running agent of cfg, for at most half a second.
+func ReadLocalView(cfg conf.Config) (v LocalView, err error) {
+	const patience = 500 * time.Millisecond
+	conn, err := cfg.Dial.Within(context.Background(), patience, "unix", filepath.Join(cfg.DataDir, conf.ViewSocket))
+	if err != nil {
+		return v, err
+	}
+	err = errors.Join(conn.SetDeadline(time.Now().Add(patience)), json.NewDecoder(conn).Decode(&v), conn.Close())
+	return v, err
+}

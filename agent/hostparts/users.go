@@ -1,0 +1,73 @@
+package hostparts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"tarn/agent/conf"
+	"tarn/agent/export"
+	"tarn/agent/privsep"
+	"tarn/zfs"
+)
+
+// Users finds the processes and NFS clients that prevent a share from being unmounted.
+type Users struct {
+	cfg       conf.Config
+	processes *zfs.Users
+}
+
+// NewUsers asks through the helper, if cfg has one.
+func NewUsers(cfg conf.Config) Users { return Users{cfg: cfg, processes: zfs.NewUsers()} }
+
+// UserLister is an engine whose filesystems the kernel does not know, so that it lists their users itself.
+type UserLister interface {
+	Users(ctx context.Context, mountpoint string) ([]string, error)
+}
+
+// Of lists the processes and NFS clients that would keep a share busy even after it is unexported. It
+// omits servers that close their files on unexport. If the agent itself exports through the kernel's
+// server, it lists that server's clients only once the export is withdrawn.
+func (u Users) Of(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error) {
+	list, err := u.Local(ctx, mountpoint)
+	if _, own := u.cfg.Engine.(UserLister); own || u.cfg.Export.Server == conf.ExportKernel && !withdrawn {
+		return list, err
+	}
+	clients, unread := u.kernelClients(ctx, mountpoint)
+	return append(list, clients...), errors.Join(err, unread)
+}
+
+// Local lists the processes with open files on the mountpoint, except this process and NFS-Ganesha.
+func (u Users) Local(ctx context.Context, mountpoint string) ([]string, error) {
+	list, err := u.openOn(ctx, mountpoint)
+	self := fmt.Sprintf("pid %d ", os.Getpid())
+	return slices.DeleteFunc(list, func(user string) bool {
+		return strings.HasPrefix(user, self) || strings.HasSuffix(user, "(ganesha.nfsd)")
+	}), err
+}
+
+// kernelClients lists the clients of the kernel's NFS server that use the mountpoint. Programs other
+// than tarn may export through that server, too.
+func (u Users) kernelClients(ctx context.Context, mountpoint string) ([]string, error) {
+	if u.cfg.Helper.Socket == "" {
+		return export.KernelClients(export.KernelConfig{}, mountpoint)
+	}
+	return privsep.Client{Socket: u.cfg.Helper.Socket}.KernelClients(ctx, mountpoint)
+}
+
+func (u Users) openOn(ctx context.Context, mountpoint string) ([]string, error) {
+	if engine, ok := u.cfg.Engine.(UserLister); ok {
+		return engine.Users(ctx, mountpoint)
+	}
+	if u.cfg.Helper.Socket == "" {
+		return u.processes.Of(ctx, mountpoint)
+	}
+	device, err := zfs.DeviceOf(mountpoint)
+	if err != nil {
+		return nil, err
+	}
+	return privsep.Client{Socket: u.cfg.Helper.Socket}.Holders(ctx, device)
+}
