@@ -14,15 +14,18 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// end returns when a replica's right to write expires (0 for a standing right, which never does), and
+// End returns when a replica's right to write expires (0 for a standing right, which never does), and
 // whether the right is held now.
-func (l *hostLease) end(replicaID string) (time.Duration, bool) {
+func (l *hostLease) End(replicaID string) (time.Duration, bool) {
 	r, ok := l.Right(replicaID)
 	if r.Standing {
 		r.Until = 0
 	}
 	return r.Until, ok && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
+
+// leaseEnd returns when the right to write a replica expires, and whether it is held now.
+type leaseEnd func(replicaID string) (time.Duration, bool)
 
 var errLeaseEnded = errors.New("the lease has ended")
 
@@ -32,7 +35,8 @@ type leasedExports struct {
 	replicate.Exporter
 	slots              slots
 	order              *exportOrder
-	lease              *hostLease
+	replicas           View
+	leaseEnd           leaseEnd
 	clients            *connections
 	shareID, replicaID string
 }
@@ -40,11 +44,11 @@ type leasedExports struct {
 // Apply implements replicate.Exporter.
 func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if !readOnly {
-		held := func() bool { _, held := e.lease.end(e.replicaID); return held }
+		held := func() bool { _, held := e.leaseEnd(e.replicaID); return held }
 		if want.GetService() != nil {
 			e.order.serveAddressFirst(ctx, e.replicaID, held, func() error { return e.applyAtService(ctx, mountpoint, want) })
 		}
-		if e.order.awaitMembers(ctx, e.replicaID, held); !held() && e.lease.workers.assignment(e.replicaID).GetGroupId() != "" {
+		if e.order.awaitMembers(ctx, e.replicaID, held); !held() && e.replicas.Assignment(e.replicaID).GetGroupId() != "" {
 			return nil, nil, errLeaseEnded
 		}
 	}
@@ -52,7 +56,7 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 	if err == nil && readOnly {
 		e.order.forget(e.replicaID)
 	} else if err == nil {
-		e.order.exported.Store(e.replicaID, true)
+		e.order.noteExported(e.replicaID)
 	}
 	return paths, refused, err
 }
@@ -67,7 +71,7 @@ func (e leasedExports) applyAtService(ctx context.Context, mountpoint string, wa
 func (e leasedExports) applyLeased(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if !readOnly && replicate.HasEndpoint(want) {
 		defer e.slots.take(ctx)()
-		end, held := e.lease.end(e.replicaID)
+		end, held := e.leaseEnd(e.replicaID)
 		if !held {
 			return nil, nil, errLeaseEnded
 		}
@@ -100,12 +104,12 @@ func (a *Agent) renewAddresses(ctx context.Context) error {
 		}
 		failing = err != nil
 		for _, status := range found {
-			as, worker := a.workers.find(status.Replica)
+			as, worker := a.workers.Find(status.Replica)
 			if worker != nil && status.Broken {
 				worker.Reexport()
 			}
 			if len(status.Clients) > 0 {
-				a.nfs.clients.note(&tarnv1.Connections{ShareId: as.GetShareId(), Clients: status.Clients})
+				a.clients.note(&tarnv1.Connections{ShareId: as.GetShareId(), Clients: status.Clients})
 			}
 		}
 	}
@@ -115,8 +119,8 @@ func (a *Agent) renewAddresses(ctx context.Context) error {
 // ends returns the lease's end, by replica id, for each writable replica that has an endpoint.
 func (l *hostLease) ends() map[string]time.Duration {
 	ends := map[string]time.Duration{}
-	for _, as := range l.workers.assignments() {
-		if end, held := l.end(as.GetReplicaId()); held && replicate.HasEndpoint(as.GetExports()) && as.GetMirror() == nil {
+	for _, as := range l.replicas.Assignments() {
+		if end, held := l.End(as.GetReplicaId()); held && replicate.HasEndpoint(as.GetExports()) && as.GetMirror() == nil {
 			ends[as.GetReplicaId()] = end
 		}
 	}
@@ -136,9 +140,9 @@ func endpointsOf(ctx context.Context, exports hostparts.Exporter) (map[string]st
 }
 
 // newExporter returns a client of the helper if one is configured, and a local exporter otherwise.
-func newExporter(cfg Config, l *hostLease) (hostparts.Exporter, error) {
+func newExporter(cfg Config, mayServe func(mountpoint string, readOnly bool) bool) (hostparts.Exporter, error) {
 	if cfg.Helper.Socket != "" {
 		return privsep.Client{Socket: cfg.Helper.Socket}, nil
 	}
-	return hostparts.OpenExports(cfg, l.mayServe, cfg.Logger)
+	return hostparts.OpenExports(cfg, mayServe, cfg.Logger)
 }

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -13,21 +14,21 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// endStandingIfRejected ends the standing rights and all pledging if err shows that the control plane has rejected this
+// EndStandingIfRejected ends the standing rights and all pledging if err shows that the control plane has rejected this
 // agent: the host was removed or revoked, or another machine is registered as this host.
-func (l *hostLease) endStandingIfRejected(ctx context.Context, err error) {
+func (l *hostLease) EndStandingIfRejected(ctx context.Context, err error) {
 	_, follower := client.Detail[*tarnv1.NotLeader](err)
 	switch code := connect.CodeOf(err); {
 	case err == nil:
 		l.refused.Store(nil)
 		l.turnedAway.Store(false)
-		l.pledger.rejected.Store(false)
+		l.pledger.setRejected(false)
 	case follower || !connect.IsWireError(err):
 		l.refused.Store(nil)
 	case isRevoked(err), code == connect.CodeNotFound:
 		l.turnAway(ctx)
 	case code == connect.CodeFailedPrecondition:
-		l.pledger.rejected.Store(true)
+		l.pledger.setRejected(true)
 		l.refused.CompareAndSwap(nil, new(time.Now()))
 		if l.refusedForGood() || slices.ContainsFunc(l.Rights(false), func(r lease.Right) bool { return !r.Terms.AfterBoot }) {
 			l.endRights(ctx)
@@ -37,6 +38,14 @@ func (l *hostLease) endStandingIfRejected(ctx context.Context, err error) {
 	}
 }
 
+// TurnAwayIfRevoked ends all rights if err shows that the host's identity is revoked.
+func (l *hostLease) TurnAwayIfRevoked(ctx context.Context, err error) {
+	if isRevoked(err) {
+		l.turnAway(ctx)
+	}
+}
+
+// isRevoked reports whether a node has refused a call because the host's identity is revoked.
 func isRevoked(err error) bool {
 	_, revoked := client.Detail[*tarnv1.IdentityRevoked](err)
 	return revoked
@@ -45,14 +54,14 @@ func isRevoked(err error) bool {
 // turnAway takes a node's final refusal. The agent then has no rights and resumes no work, until a leader admits it.
 func (l *hostLease) turnAway(ctx context.Context) {
 	l.turnedAway.Store(true)
-	l.pledger.rejected.Store(true)
+	l.pledger.setRejected(true)
 	l.endRights(ctx)
 }
 
 func (l *hostLease) endRights(ctx context.Context) {
 	l.EndStanding(ctx)
-	l.saved.wake(false)
-	l.saved.changed.send()
+	l.DropDormant()
+	l.SaveSoon()
 }
 
 // refusedForGood reports whether the refusals are more than the wait after a boot, which each leader begins anew.
@@ -95,10 +104,25 @@ func (l *hostLease) noteEndedRenewal(ctx context.Context, answers []error) {
 func (l *hostLease) isAlone(notBefore, certificateEnds time.Time) bool {
 	last := l.endedRenewal.Load()
 	switch {
-	case l.pledger.rejected.Load() || time.Now().Before(notBefore):
+	case l.Rejected() || time.Now().Before(notBefore):
 		return false
 	case time.Now().After(certificateEnds):
 		return last != nil && !last.answered && last.at.After(notBefore)
 	}
 	return last == nil || time.Since(last.at) > l.cfg.Lease.Duration+loop.LongestBackoff // the time to register with the new one
+}
+
+// TurnedAway reports whether a node has refused this agent for good, and no leader has admitted it since.
+func (l *hostLease) TurnedAway() bool { return l.turnedAway.Load() }
+
+// Rejected reports whether the leader's last answer was a refusal, which may be temporary.
+func (l *hostLease) Rejected() bool { return l.pledger.isRejected() }
+
+// WithoutLeader returns the time since a leader last answered, or since the agent's start. It is 0 while one answers.
+func (l *hostLease) WithoutLeader() time.Duration {
+	silence := time.Since(*cmp.Or(l.renewed.Load(), &l.pledger.started))
+	if silence <= l.cfg.Lease.Renew*3/2 || l.refused.Load() != nil {
+		return 0
+	}
+	return silence
 }

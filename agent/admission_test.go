@@ -103,7 +103,7 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 		"reverting": {&tarnv1.Assignment{Reverting: true}, false},
 	} {
 		s := &savedRights{dir: t.TempDir(), machine: "one", files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.workers = &workers{cfg: Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}}
+		s.cfg = Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 		s.copied.host, s.copied.saved = "own", map[string]bool{"formerly": true}
 		right := lease.Right{Standing: true, Terms: lease.Terms{AfterBoot: true}}
 		right.ReplicaID, c.as.ReplicaId, c.as.Pool = id, id, "tank"

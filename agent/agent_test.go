@@ -271,7 +271,7 @@ func TestOlderRevisionIsIgnored(t *testing.T) {
 	eventually(t, "asked again", func() bool {
 		return testutil.ToFloat64(h.control.requests.WithLabelValues("Assignments", "ok")) >= polls+2
 	})
-	if h.workers.assignment(replica) == nil {
+	if h.workers.Assignment(replica) == nil {
 		t.Error("an older set of assignments was followed")
 	}
 }
@@ -320,10 +320,10 @@ func TestStreamsAreForPeersOnly(t *testing.T) {
 	h.assign(active(share, replica, 1))
 	h.start()
 	p.await(t, replica, "writable", writable)
-	if _, err := h.workers.authorize("other", share, replica); err == nil {
+	if _, err := h.workers.Authorize("other", share, replica); err == nil {
 		t.Error("a stranger was granted a stream")
 	}
-	if _, err := h.workers.authorize("other", "share", replica); err == nil {
+	if _, err := h.workers.Authorize("other", "share", replica); err == nil {
 		t.Error("another share's replica was granted")
 	}
 	with := active(share, replica, 1)
@@ -331,7 +331,7 @@ func TestStreamsAreForPeersOnly(t *testing.T) {
 	with.Cadence = durationpb.New(1e9)
 	h.assign(with)
 	eventually(t, "granted", func() bool {
-		g, err := h.workers.authorize("other", share, replica)
+		g, err := h.workers.Authorize("other", share, replica)
 		return err == nil && g.Dataset == "tank/tarn/"+replica && g.Epoch == 1 && len(g.Replicas) == 1
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 // checkArrival compares the datasets that a recovery has made with its plan.
 func (e *examiner) checkArrival(ctx context.Context, q *tarnv1.CheckRecoveryRequest) (*tarnv1.CheckRecoveryResponse, error) {
-	versions, err := e.storage.VersionsBelow(ctx, q.GetDataset())
+	versions, err := e.Storage.VersionsBelow(ctx, q.GetDataset())
 	return &tarnv1.CheckRecoveryResponse{Missing: missingStates(q.GetExpected(), versions)}, zfs.Ignore(err, zfs.ErrNotExist)
 }
 

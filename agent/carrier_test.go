@@ -80,7 +80,7 @@ func TestOwnerWithoutCarrierDoesNotServe(t *testing.T) {
 			t.Fatal(err)
 		}
 		keeper.Resume(lease.Right{Share: lease.Share{ReplicaID: "owner", Epoch: 1}, Standing: true})
-		l := &hostLease{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), workers: newWorkers(Config{})}
+		l := &hostLease{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: newWorkers(Config{})}
 		l.carriers.find = frontIsUnplugged
 		if !l.serves("owner") {
 			t.Error("it does not serve although nothing is known")

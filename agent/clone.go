@@ -98,7 +98,7 @@ func (g *cloneGuard) remedy() string {
 func (a *Agent) runSuperseded(ctx context.Context) error {
 	a.liveness.expectOnly(loopReports)
 	a.cfg.Logger.Error("another life of this host goes on", "err", ErrAnotherLife, "next", a.clones.remedy())
-	return runAll(ctx, a.pools.Watch.Run, func(ctx context.Context) error { // pools may come back
+	return loop.RunAll(ctx, a.pools.watchOnly, func(ctx context.Context) error { // pools may come back
 		for retired, sequence := false, uint64(1); ; sequence++ {
 			a.liveness.beat(loopReports)
 			if !retired {

@@ -48,21 +48,24 @@ type walk struct {
 	files      bool
 }
 
+// walks has the last search of each dataset.
+type walks map[zfs.GUID]walk
+
 // hasFiles returns tree.Input.HasFiles for the pool of a base. It searches a mounted container, and judges others,
 // and those that it may not read, by their size.
-func (t *trees) hasFiles(ctx context.Context, base string) func(zfs.Dataset) bool {
-	empty := sync.OnceValues(func() (zfs.Dataset, error) { return t.storage.Dataset(ctx, base) })
+func (w walks) hasFiles(ctx context.Context, storage conf.Storage, base string) func(zfs.Dataset) bool {
+	empty := sync.OnceValues(func() (zfs.Dataset, error) { return storage.Dataset(ctx, base) })
 	return func(d zfs.Dataset) bool {
 		if like, err := empty(); err != nil || !inventory.MayHaveFiles(d, like.Referenced) && !d.Mounted {
 			return false
 		} else if !d.Mounted {
 			return true
 		}
-		if last := t.walked[d.GUID]; last.referenced != d.Referenced || time.Since(last.at) > walkEvery {
+		if last := w[d.GUID]; last.referenced != d.Referenced || time.Since(last.at) > walkEvery {
 			found, err := findFile(d.Mountpoint)
-			t.walked[d.GUID] = walk{d.Referenced, time.Now(), found || err != nil && d.Referenced >= 1<<20}
+			w[d.GUID] = walk{d.Referenced, time.Now(), found || err != nil && d.Referenced >= 1<<20}
 		}
-		return t.walked[d.GUID].files
+		return w[d.GUID].files
 	}
 }
 
@@ -120,7 +123,7 @@ func (t *trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*ta
 	}
 	state := []string{prototext.Format(group.GetTree())}
 	for _, as := range all {
-		if as.GetGroupReplicaId() == group.GetReplicaId() && (as.GetEstablished() || t.workers.report(as.GetReplicaId()).GetReady()) {
+		if as.GetGroupReplicaId() == group.GetReplicaId() && (as.GetEstablished() || t.workers.Report(as.GetReplicaId()).GetReady()) {
 			state = append(state, as.GetDataset())
 		}
 	}
@@ -166,11 +169,11 @@ func (t *trees) spare(ctx context.Context, group *tarnv1.Assignment, uncopied []
 
 // inMember reports whether a dataset lies in a member's, and is mounted there.
 func (t *trees) inMember(d zfs.Dataset, group *tarnv1.Assignment) bool {
-	return slices.ContainsFunc(t.workers.assignments(), func(as *tarnv1.Assignment) bool {
+	return slices.ContainsFunc(t.workers.Assignments(), func(as *tarnv1.Assignment) bool {
 		if as.GetGroupId() != group.GetGroupId() || !strings.HasPrefix(d.Name, as.GetDataset()+"/") {
 			return false
 		}
-		dir := t.workers.report(as.GetReplicaId()).GetMountpoint()
+		dir := t.workers.Report(as.GetReplicaId()).GetMountpoint()
 		return dir != "" && strings.HasPrefix(d.Mountpoint, dir+"/")
 	})
 }

@@ -64,7 +64,7 @@ func (c *copiedReplicas) covers(r lease.Right) bool {
 func (s *savedRights) forget(replicaID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.workers.assignment(replicaID) == nil && s.workers.Revision() > 0 {
+	if s.replicas.Assignment(replicaID) == nil && s.replicas.Revision() > 0 {
 		delete(s.copied.saved, replicaID)
 		s.copied.safe.Delete(replicaID)
 		_ = os.Remove(filepath.Join(s.copied.dir, replicaID)) // a file that stays does no harm
@@ -87,18 +87,18 @@ func (s *savedRights) beforeStream(as *tarnv1.Assignment) error {
 		if err := s.remove(other); err != nil {
 			return fmt.Errorf("no copy is sent while this host would write to the share after a boot: %w", err)
 		}
-		s.changed.send()
+		s.changed.Send()
 	}
 	_ = errors.Join(durable.SyncDir(s.copied.dir), durable.SyncDir(filepath.Dir(s.copied.dir))) // a full disk must not stop the copies
 	s.copied.safe.Store(id, true)
 	return nil
 }
 
-// authorize implements stream.Config.Authorize.
-func (l *hostLease) authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
-	grant, err := l.workers.authorize(peerHostID, shareID, replicaID)
+// Authorize implements stream.Config.Authorize.
+func (l *hostLease) Authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
+	grant, err := l.replicas.Authorize(peerHostID, shareID, replicaID)
 	if err == nil {
-		err = l.saved.beforeStream(l.workers.assignment(replicaID))
+		err = l.saved.beforeStream(l.replicas.Assignment(replicaID))
 	}
 	return grant, err
 }

@@ -34,7 +34,7 @@ func (a *Agent) stayingAtDeparture() map[string]bool {
 		return nil
 	}
 	replicas := map[string]string{} // by share
-	for _, as := range a.workers.assignments() {
+	for _, as := range a.workers.Assignments() {
 		if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && a.cfg.Place(as) != "" {
 			replicas[as.GetShareId()] = as.GetReplicaId()
 		}

@@ -28,11 +28,22 @@ import (
 
 // examiner answers the leader's inquiries from this host's storage and workers. It is read-only.
 type examiner struct {
-	cfg     Config
-	storage conf.Storage
-	workers *workers
-	places  home.Places
-	trees   *trees
+	Host     Config
+	Storage  conf.Storage
+	Replicas examinedReplicas
+	Places   home.Places
+	PoolOf   func(dataset string) *inventory.Pool
+	// PreviewTree surveys a tree that is no group yet.
+	PreviewTree func(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error)
+	// UnboundContainers names the containers that would keep a replica open.
+	UnboundContainers func(ctx context.Context, replicaID string) ([]string, error)
+}
+
+// examinedReplicas are the replicas about which the leader may ask.
+type examinedReplicas interface {
+	View
+	Worker(replicaID string) *replicate.Worker
+	DatasetOf(replicaID string) string
 }
 
 // errQuestion is the answer to a kind of inquiry that this version does not support.
@@ -70,7 +81,7 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		out.Answer, err = &tarnv1.InquiryAnswer_Snapshots{Snapshots: e.listSnapshots(ctx, q.Snapshots)}, nil
 	case *tarnv1.Inquiry_Containers:
 		a := &tarnv1.ContainersAnswer{}
-		a.Unbound, err = containers{e.cfg, e.workers}.unbound(ctx, q.Containers.GetReplicaId())
+		a.Unbound, err = e.UnboundContainers(ctx, q.Containers.GetReplicaId())
 		out.Answer = &tarnv1.InquiryAnswer_Containers{Containers: a}
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
@@ -84,7 +95,7 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 }
 
 func (e *examiner) worker(replicaID string) (*replicate.Worker, error) {
-	if worker := e.workers.worker(replicaID); worker != nil {
+	if worker := e.Replicas.Worker(replicaID); worker != nil {
 		return worker, nil
 	}
 	return nil, fmt.Errorf("replica %s: %w", replicaID, errNotHere)
@@ -94,8 +105,8 @@ func (e *examiner) worker(replicaID string) (*replicate.Worker, error) {
 func (e *examiner) listSnapshots(ctx context.Context, q *tarnv1.SnapshotsQuestion) *tarnv1.SnapshotsAnswer {
 	out, asked := &tarnv1.SnapshotsAnswer{Lists: map[string]*tarnv1.SnapshotList{}}, time.Now()
 	for _, id := range q.GetReplicaIds() {
-		if worker := e.workers.worker(id); worker != nil {
-			versions, err := e.trees.poolOf(worker.Dataset()).Versions(ctx, time.Since(asked), worker.Dataset())
+		if worker := e.Replicas.Worker(id); worker != nil {
+			versions, err := e.PoolOf(worker.Dataset()).Versions(ctx, time.Since(asked), worker.Dataset())
 			if list := worker.Snapshots(ctx, versions.Of[worker.Dataset()]); err == nil && list != nil {
 				out.Lists[id] = list
 			}
@@ -113,14 +124,15 @@ func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQues
 	if err != nil || len(q.GetMemberReplicaIds()) == 0 {
 		return preview, err
 	}
-	pool := e.trees.poolOf(worker.Dataset())
+	pool := e.PoolOf(worker.Dataset())
 	seen, err := pool.Whole(ctx)
-	versions, unlisted := pool.Versions(ctx, inventory.Fresh, cmp.Or(e.workers.assignment(q.GetReplicaId()).GetContainer(), worker.Dataset()))
+	root := cmp.Or(e.Replicas.Assignment(q.GetReplicaId()).GetContainer(), worker.Dataset())
+	versions, unlisted := pool.Versions(ctx, inventory.Fresh, root)
 	if err = cmp.Or(err, unlisted); err != nil {
 		return nil, err
 	}
 	for _, id := range q.GetMemberReplicaIds() {
-		if member := e.workers.worker(id); member != nil {
+		if member := e.Replicas.Worker(id); member != nil {
 			total, going := member.CountSnapshots(q, versions, seen)
 			preview.Members, preview.MemberSnapshots = preview.GetMembers()+1, preview.GetMemberSnapshots()+int32(total)
 			preview.Total, preview.Going = preview.GetTotal()+int32(total), preview.GetGoing()+int32(going)
@@ -147,7 +159,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 		return e.foreseeCopy(ctx, q)
 	}
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
-	if _, ok := e.cfg.Pool(pool); !ok {
+	if _, ok := e.Host.Pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
 	}
 	if q.GetOffsite() {
@@ -162,11 +174,11 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if at := found.GetPath(); err == nil && found.GetObstacle() != "" && !q.GetSecondary() && place.IsSystemPath(at) && !place.Allowable(at) {
 		found.FitsBackup = true
 	}
-	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.cfg.Storage == conf.StorageZFS {
-		err = adoption.ForeseeEncryption(ctx, e.storage, e.cfg.Root(pool), q, found)
+	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.Host.Storage == conf.StorageZFS {
+		err = adoption.ForeseeEncryption(ctx, e.Storage, e.Host.Root(pool), q, found)
 	}
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
-		err = adoption.ForeseeHistory(ctx, e.storage, q, found)
+		err = adoption.ForeseeHistory(ctx, e.Storage, q, found)
 	}
 	return found, err
 }
@@ -177,7 +189,7 @@ func (e *examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (str
 	if q.GetTree() != nil {
 		p.Tree = "preview"
 	}
-	err := e.places.Do(ctx, place.CheckSecrets, p)
+	err := e.Places.Do(ctx, place.CheckSecrets, p)
 	if why, refused := errors.AsType[place.Refusal](err); refused {
 		return why.Error(), nil
 	}
@@ -187,7 +199,12 @@ func (e *examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (str
 func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
 	found, err := adoption.Host{
-		Engine: e.storage, Places: e.places, Base: e.cfg.Root(pool), Assigned: e.workers.datasetOf, Unprivileged: e.cfg.Helper.Socket != "", NoPaths: e.cfg.Storage == conf.StorageDir,
+		Engine:       e.Storage,
+		Places:       e.Places,
+		Base:         e.Host.Root(pool),
+		Assigned:     e.Replicas.DatasetOf,
+		Unprivileged: e.Host.Helper.Socket != "",
+		NoPaths:      e.Host.Storage == conf.StorageDir,
 	}.Foresee(ctx, q)
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
@@ -195,14 +212,14 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	if err := e.checkAdoptable(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil && !q.GetBackup() {
 		found.Obstacle = err.Error()
 	}
-	for _, as := range e.workers.assignments() {
+	for _, as := range e.Replicas.Assignments() {
 		if as.GetDataset() == q.GetDataset() && as.GetEstablished() && found.GetObstacle() != "" && (q.GetSecondary() || as.GetRole() == tarnv1.Role_ROLE_SECONDARY) {
 			found.TakenByShareId, found.Obstacle = as.GetShareId(), fmt.Sprintf("dataset %s is a replica of share %s", q.GetDataset(), cmp.Or(as.GetShareName(), as.GetShareId()))
 		}
 	}
 	stays := found.GetInPlace() && !q.GetSecondary() && (found.GetMountpoint() != "" || q.GetBackup())
 	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
-		found.OpenBy, _ = hostparts.NewUsers(e.cfg).Local(ctx, at) // best effort: the adoption itself checks again
+		found.OpenBy, _ = hostparts.NewUsers(e.Host).Local(ctx, at) // best effort: the adoption itself checks again
 	}
 	if q.GetTree() != nil {
 		found.OpenBy = zfs.WithoutDatasets(found.GetOpenBy())
@@ -213,36 +230,39 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 
 // checkAdoptable returns the reason why the helper or the NFS server would refuse the dataset, or nil.
 func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFinding) error {
-	if e.cfg.Helper.Socket != "" && path.Dir(dataset) != e.cfg.Root(pool) && !found.GetInPlace() {
-		if !e.cfg.Helper.Adopt {
-			return fmt.Errorf("the helper may not touch datasets outside of %s: write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.cfg.Root(pool))
+	if e.Host.Helper.Socket != "" && path.Dir(dataset) != e.Host.Root(pool) && !found.GetInPlace() {
+		if !e.Host.Helper.Adopt {
+			return fmt.Errorf("the helper may not touch datasets outside of %s: "+
+				"write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.Host.Root(pool))
 		}
 		var taken []string
-		for _, as := range e.workers.assignments() {
-			taken = append(taken, e.workers.report(as.GetReplicaId()).GetMountpoint())
+		for _, as := range e.Replicas.Assignments() {
+			taken = append(taken, e.Replicas.Report(as.GetReplicaId()).GetMountpoint())
 		}
 		if err := privsep.CheckPath(found.GetMountpoint(), taken); err != nil {
 			return err
 		}
 	}
-	if e.cfg.Export.Server != conf.ExportKernel {
+	if e.Host.Export.Server != conf.ExportKernel {
 		return nil
 	}
-	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, cmp.Or(found.GetMountpoint(), found.GetPath()), slices.Contains(found.GetSwitchedOff(), zfs.PropShareNFS)), hostparts.CheckExports(e.cfg))
+	at := cmp.Or(found.GetMountpoint(), found.GetPath())
+	switchedOff := slices.Contains(found.GetSwitchedOff(), zfs.PropShareNFS)
+	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, at, switchedOff), hostparts.CheckExports(e.Host))
 }
 
 // foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in
 // q.CopyOf, and previews its adoption as a secondary. The finding is empty if no dataset matches.
 func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	holders := map[uint64]string{}
-	for _, p := range e.cfg.Pools {
-		all, err := e.storage.VersionsBelow(ctx, p.Name)
+	for _, p := range e.Host.Pools {
+		all, err := e.Storage.VersionsBelow(ctx, p.Name)
 		if err != nil {
 			return nil, fmt.Errorf("list the snapshots of %s: %w", p.Name, err)
 		}
 		for name, versions := range all {
 			for _, v := range versions {
-				if v.Kind == zfs.KindSnapshot && !strings.HasPrefix(name, e.cfg.Root(p.Name)+"/") {
+				if v.Kind == zfs.KindSnapshot && !strings.HasPrefix(name, e.Host.Root(p.Name)+"/") {
 					holders[uint64(v.GUID)] = max(holders[uint64(v.GUID)], name)
 				}
 			}
@@ -270,7 +290,7 @@ func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*ta
 	for i, g := range q.GetHave() {
 		have[i] = zfs.GUID(g)
 	}
-	found, err := stream.Foresee(ctx, e.storage, worker.Dataset(), have)
+	found, err := stream.Foresee(ctx, e.Storage, worker.Dataset(), have)
 	if err != nil {
 		return nil, fmt.Errorf("look at the share's snapshots: %w", err)
 	}
@@ -281,8 +301,8 @@ func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*ta
 // reading it.
 func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion) (*tarnv1.DivergentDetail, error) {
 	var problems []error
-	for _, p := range e.cfg.Pools {
-		detail, err := divergent.New(e.storage, e.cfg.Root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
+	for _, p := range e.Host.Pools {
+		detail, err := divergent.New(e.Storage, e.Host.Root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
 		if err == nil {
 			detail.Reading = e.readInstructions(detail)
 			return detail, nil
@@ -301,8 +321,8 @@ func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion
 func (e *examiner) readInstructions(d *tarnv1.DivergentDetail) []string {
 	dataset := d.GetCopy().GetDataset()
 	pool, _, _ := strings.Cut(dataset, "/")
-	if e.cfg.Storage == conf.StorageDir {
-		here, _ := e.cfg.Pool(pool)
+	if e.Host.Storage == conf.StorageDir {
+		here, _ := e.Host.Pool(pool)
 		return []string{
 			"its newest state are the files in " + filepath.Join(filepath.Clean(here.Path), "heads", zfs.GUID(d.GetCopy().GetGuid()).String()) + ": read there, change nothing",
 			"earlier snapshots of a directory pool can be read through a clone only, which takes a ZFS pool",

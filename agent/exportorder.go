@@ -15,7 +15,7 @@ import (
 // exportOrder exports the datasets of a group from the inside out, and suspends them from the outside in. A client
 // that reaches a dataset while one inside it is not exported sees the directory beneath, and may write there.
 type exportOrder struct {
-	workers  *workers
+	replicas View
 	exported sync.Map // the ids of the replicas whose exports are in force, and writable
 	early    sync.Map // the ids of those that were exported at their service address first
 	teams    sync.Map // a *replicate.Team for each group and pool
@@ -30,6 +30,8 @@ const (
 	addressPatience = 3 * time.Second
 	orderPoll       = 20 * time.Millisecond
 )
+
+func (o *exportOrder) noteExported(replicaID string) { o.exported.Store(replicaID, true) }
 
 func (o *exportOrder) isExported(replicaID string) bool {
 	_, ok := o.exported.Load(replicaID)
@@ -62,12 +64,12 @@ func (o *exportOrder) awaitMembers(ctx context.Context, replicaID string, held f
 // serveAddressFirst makes the first export of a group's dataset at the service address, by calling export, and lets the
 // group do the same. Clients wait there, and each export at the host's own address costs runs of exportfs.
 func (o *exportOrder) serveAddressFirst(ctx context.Context, replicaID string, held func() bool, export func() error) {
-	as := o.workers.assignment(replicaID)
+	as := o.replicas.Assignment(replicaID)
 	if as.GetGroupId() == "" || as.GetExports().GetService() == nil || o.isReachable(replicaID) {
 		return
 	}
 	done := func(id string) bool {
-		return o.isReachable(id) || o.workers.assignment(id).GetExports().GetService() == nil
+		return o.isReachable(id) || o.replicas.Assignment(id).GetExports().GetService() == nil
 	}
 	if o.awaitInside(ctx, replicaID, held, done); export() != nil { // the full export reports a failure
 		return
@@ -79,17 +81,17 @@ func (o *exportOrder) serveAddressFirst(ctx context.Context, replicaID string, h
 
 // around returns the replicas through which clients enter one.
 func (o *exportOrder) around(inner *tarnv1.Assignment) []*tarnv1.Assignment {
-	return slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(as, inner) })
+	return slices.DeleteFunc(o.replicas.Assignments(), func(as *tarnv1.Assignment) bool { return !encloses(as, inner) })
 }
 
 func (o *exportOrder) awaitInside(ctx context.Context, replicaID string, held func() bool, done func(replicaID string) bool) {
-	outer := o.workers.assignment(replicaID)
+	outer := o.replicas.Assignment(replicaID)
 	if outer.GetGroupId() == "" || done(replicaID) {
 		return
 	}
-	inner := slices.DeleteFunc(o.workers.assignments(), func(as *tarnv1.Assignment) bool { return !encloses(outer, as) })
+	inner := slices.DeleteFunc(o.replicas.Assignments(), func(as *tarnv1.Assignment) bool { return !encloses(outer, as) })
 	o.await(ctx, o.teamOf(outer), memberPatience, inner, func(id string) bool {
-		as := o.workers.assignment(id)
+		as := o.replicas.Assignment(id)
 		served := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && hasClients(as.GetExports())
 		return served && !done(id) && !o.isBlocked(as, replicaID) && held()
 	})
@@ -97,7 +99,7 @@ func (o *exportOrder) awaitInside(ctx context.Context, replicaID string, held fu
 
 // awaitParents holds the suspension of an exported replica back while one around it is exported.
 func (o *exportOrder) awaitParents(ctx context.Context, replicaID string) {
-	inner := o.workers.assignment(replicaID)
+	inner := o.replicas.Assignment(replicaID)
 	if !inner.GetExports().GetMember() || !o.isReachable(replicaID) {
 		return
 	}
@@ -116,9 +118,9 @@ func (o *exportOrder) teamOf(as *tarnv1.Assignment) *replicate.Team {
 // isBlocked reports whether a member keeps failing, or lies in one that does and is not mounted.
 func (o *exportOrder) isBlocked(member *tarnv1.Assignment, outerID string) bool {
 	return slices.ContainsFunc(o.teamOf(member).Blocked(), func(id string) bool {
-		blocked := o.workers.assignment(id)
-		between := encloses(o.workers.assignment(outerID), blocked) && encloses(blocked, member)
-		return id == member.GetReplicaId() || between && o.workers.report(id).GetMountpoint() == ""
+		blocked := o.replicas.Assignment(id)
+		between := encloses(o.replicas.Assignment(outerID), blocked) && encloses(blocked, member)
+		return id == member.GetReplicaId() || between && o.replicas.Report(id).GetMountpoint() == ""
 	})
 }
 

@@ -5,12 +5,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tarn/agent/workers/workerstest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // orderOfTree returns the order of a tree with the replicas top, ann, ann/mail and anna.
 func orderOfTree() *exportOrder {
-	w := newWorkers(Config{})
+	w := workerstest.Fixed{}
 	for _, id := range []string{"top", "ann", "ann/mail", "anna"} {
 		as := &tarnv1.Assignment{
 			ReplicaId: id, GroupId: "group", Role: tarnv1.Role_ROLE_ACTIVE, Path: "/srv/" + id,
@@ -19,9 +20,9 @@ func orderOfTree() *exportOrder {
 		if id == "top" {
 			as.Path, as.Exports.Member = "/srv", false
 		}
-		w.units[id] = &unit{assignment: as}
+		w[id] = as
 	}
-	return &exportOrder{workers: w}
+	return &exportOrder{replicas: w}
 }
 
 func TestExportWaitsForTheMembersInsideIt(t *testing.T) {
@@ -70,11 +71,12 @@ func TestSuspensionWaitsBrieflyForTheExportsAroundIt(t *testing.T) {
 func TestServiceAddressGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, held, events := orderOfTree(), func() bool { return true }, make(chan string, 6)
-		delete(o.workers.units, "anna")
-		for _, u := range o.workers.units {
-			u.assignment.Exports.Service = &tarnv1.Endpoint{}
+		replicas := o.replicas.(workerstest.Fixed)
+		delete(replicas, "anna")
+		for _, as := range replicas {
+			as.Exports.Service = &tarnv1.Endpoint{}
 		}
-		for id := range o.workers.units {
+		for id := range replicas {
 			go func() {
 				o.serveAddressFirst(t.Context(), id, held, func() error { events <- "service " + id; return nil })
 				o.awaitMembers(t.Context(), id, held)

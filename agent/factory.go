@@ -10,10 +10,11 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/keys"
-	"tarn/agent/lease"
 	"tarn/agent/offsite"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
+	"tarn/agent/stream"
+	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -21,73 +22,125 @@ import (
 
 // workerFactory creates the workers of replicas, and forwards their reports and metrics.
 type workerFactory struct {
-	lent     lentStates
-	common   replicate.Config // configuration shared by all workers
-	storage  *hostStorage
-	pools    *hostPools
-	mirrors  *mirrors
-	lease    *hostLease
-	nfs      *nfsServer
-	reports  *reports
-	counters *metrics.Agent
-	offsite  *offsiteHost // nil unless the host is off-site
-	order    exportOrder
-	turns    offsite.Turns
+	factoryConfig
+	common replicate.Config // configuration shared by all workers
+	lent   lentStates
+	order  exportOrder
 	// These limit how many endpoints are created, and how many replicas are deleted, at once.
 	slots, deletions slots
 }
 
+// factoryConfig has the parts of the agent that workers use.
+type factoryConfig struct {
+	cfg      Config
+	storage  *hostStorage
+	places   home.Places
+	replicas *workers
+	// equip adds the parts of a worker's pool, or says why that cannot be used.
+	equip   func(*replicate.Config) error
+	lease   *hostLease
+	exports hostparts.Exporter
+	clients *connections
+	mirrors *mirrors
+
+	source  *stream.Client
+	server  *stream.Server
+	feed    *stream.Feed
+	board   *stream.Board
+	turns   *offsite.Turns
+	offsite *offsiteHost // nil unless the host is off-site
+
+	reports    *reports
+	addFailure func(*tarnv1.ReplicaReport) *tarnv1.ReplicaReport // of the NFS server
+	survey     loop.Signal
+	counters   *metrics.Agent
+}
+
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
-func newWorkerFactory(cfg Config, storage *hostStorage, places home.Places, exports hostparts.Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
-	f = &workerFactory{storage: storage, mirrors: m, pools: p, lease: l, nfs: nfs, reports: r, counters: counters, order: exportOrder{workers: l.workers}}
-	f.turns.Dir, f.turns.Size, f.turns.Assigned = cfg.PaceDir(), l.workers.groupSize, l.workers.assignments
-	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
-	f.common = replicate.Config{
-		Base: cfg.Base, Engine: storage, Sender: storage, Source: s.peers.client, Feed: s.feed, Board: p.board, Clocks: p.clocks,
-		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: hostparts.OpenTargets(cfg),
-		Damage: p.damageOf, Exports: exports, Publish: f.publish, Stopped: f.lease.stopped, Pause: f.pause, Settle: s.server.Settle, Hooks: f.hooks(), Logger: cfg.Logger,
-		Users: hostparts.NewUsers(cfg).Of, Containers: containers{cfg, l.workers}.unbound,
+func newWorkerFactory(c factoryConfig) (f *workerFactory, err error) {
+	f = &workerFactory{
+		factoryConfig: c,
+		order:         exportOrder{replicas: c.replicas},
+		slots:         make(slots, endpointsAtOnce),
+		deletions:     make(slots, deletionsAtOnce),
 	}
-	if host, ok := storage.Storage.(*zfs.Host); ok && cfg.Helper.Socket != "" {
+	f.common = f.commonConfig()
+	if host, ok := c.storage.Storage.(*zfs.Host); ok && c.cfg.Helper.Socket != "" {
 		f.common.CheckClone = host.CheckClone
 	}
-	if cfg.Storage != conf.StorageDir { // storage "dir" cannot encrypt
-		f.common.Keys, err = keys.Open(cfg.Encryption.KeyDir)
+	if c.cfg.Storage != conf.StorageDir { // storage "dir" cannot encrypt
+		f.common.Keys, err = keys.Open(c.cfg.Encryption.KeyDir)
 	}
 	return f, err
 }
 
-// make implements factory.
-func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
-	cadence := f.pools.cadences[as.GetPool()]
-	if cadence == nil {
-		return nil, fmt.Errorf("host has no pool %q", as.GetPool())
+func (f *workerFactory) commonConfig() replicate.Config {
+	return replicate.Config{
+		Base:         f.cfg.Base,
+		Unprivileged: f.cfg.Helper.Socket != "",
+		Engine:       f.storage,
+		Places:       f.places,
+		PaceDeletion: f.deletions.take,
+
+		Sender: f.storage,
+		Source: f.source,
+		Feed:   f.feed,
+		Board:  f.board,
+		Settle: f.server.Settle,
+		Lent:   f.lent.all,
+
+		Targets:    hostparts.OpenTargets(f.cfg),
+		Users:      hostparts.NewUsers(f.cfg).Of,
+		Containers: containers{f.cfg, f.replicas}.unbound,
+		Stopped:    f.lease.stopped,
+
+		Assigned:       f.replicas.DatasetOf,
+		AwaitParents:   f.replicas.awaitParents,
+		AwaitGroup:     f.replicas.awaitGroup,
+		MembersMounted: f.replicas.membersMounted,
+		Pause:          f.pause,
+
+		Publish: f.publish,
+		Hooks:   f.hooks(),
+		Logger:  f.cfg.Logger,
 	}
-	// No worker may use a pool before its base dataset exists with the right properties.
-	if err := f.pools.Unprepared(as.GetPool()); err != nil {
-		return nil, err
-	}
-	able := f.storage.able.Load()
-	if able == nil {
-		return nil, fmt.Errorf("what the storage can do is not known yet: %w", zfs.ErrPoolUnavailable)
-	}
-	f.counters.Follow(as.GetShareId())
-	if as.GetOffsite().GetLentGuid() != 0 {
-		return &lender{storage: f.storage, board: f.pools.board, publish: f.reports.publish, wake: make(signal, 1), lent: &f.lent}, nil
-	}
+}
+
+// configOf returns the configuration of one replica's worker.
+func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error) {
 	c := f.common
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
-	c.Cadence, c.Inventory, c.Lease = cadence, f.pools.inventories[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
-	c.Exports = leasedExports{c.Exports, f.slots, &f.order, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
-	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
-	c.Team, c.PoolEncrypts = f.order.teamOf(as), f.pools.keys.of(as.GetPool()).encrypts
-	c.Pace, c.PoolGUID = f.turns.Pace(as.GetPool()), f.pools.Prepared(as.GetPool())
+	if err := f.equip(&c); err != nil {
+		return c, err
+	}
+	able := f.storage.lastKnown()
+	if able == nil {
+		return c, fmt.Errorf("what the storage can do is not known yet: %w", zfs.ErrPoolUnavailable)
+	}
+	c.Can = able.StreamFlags()
+	c.Lacks = replicate.LacksOf(*able)
+	c.Lacks.MountProperties = f.cfg.Storage == conf.StorageDir
+	c.Place = f.cfg.Place(as)
+	c.Lease = ownLease{f.lease, c.ReplicaID}
+	c.Exports = leasedExports{f.exports, f.slots, &f.order, f.replicas, f.lease.End, f.clients, c.ShareID, c.ReplicaID}
 	if f.offsite != nil {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
 	}
-	c.AwaitParents, c.AwaitGroup, c.Lent = f.lease.workers.awaitParents, f.lease.workers.awaitGroup, f.lent.all
-	c.MembersMounted = f.lease.workers.membersMounted
-	c.Place, c.Lacks.MountProperties = f.lease.cfg.Place(as), f.lease.cfg.Storage == conf.StorageDir
+	return c, nil
+}
+
+// Make implements factory.
+func (f *workerFactory) Make(as *tarnv1.Assignment) (driver, error) {
+	c, err := f.configOf(as)
+	if err != nil {
+		return nil, err
+	}
+	f.counters.Follow(as.GetShareId())
+	if as.GetOffsite().GetLentGuid() != 0 {
+		return f.lent.newLender(f.storage, f.board, f.reports.publish), nil
+	}
+	c.Team = f.order.teamOf(as)
+	c.Pace = f.turns.Pace(as.GetPool())
 	switch {
 	case inventory.AssignedKind(as) != "":
 		c.Targets = nil // no program is bound to a backup
@@ -95,14 +148,14 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 		c.Exports = f.mirrors.stopping(c.Exports)
 	case as.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE:
 		c.Targets = nil // its files are reached only through NFS
-		return f.mirrors.newReplica(as, c, f.lease, &f.nfs.clients)
+		return f.mirrors.newReplica(as, c, f.lease.End, f.clients)
 	}
 	worker, err := replicate.NewWorker(c)
-	return plainDriver{worker}, err
+	return plain(worker), err
 }
 
 func (f *workerFactory) pause(ctx context.Context, replicaID string) error {
-	if _, worker := f.lease.workers.find(replicaID); worker != nil {
+	if worker := f.replicas.Worker(replicaID); worker != nil {
 		return worker.Pause(ctx)
 	}
 	return nil
@@ -111,41 +164,45 @@ func (f *workerFactory) pause(ctx context.Context, replicaID string) error {
 // ownLease is the lease as one worker sees it: Changed fires only for that worker's replica. On a host
 // with a thousand shares, a new lease must not wake all the other workers.
 type ownLease struct {
-	*lease.Keeper
+	lease     *hostLease
 	replicaID string
 }
 
+// Held implements replicate.Lease.
+func (l ownLease) Held(shareID, replicaID string, epoch uint64) bool {
+	return l.lease.Held(shareID, replicaID, epoch)
+}
+
 // Changed implements replicate.Lease.
-func (l ownLease) Changed() <-chan struct{} { return l.Keeper.Changed(l.replicaID) }
+func (l ownLease) Changed() <-chan struct{} { return l.lease.Changed(l.replicaID) }
 
 // publish queues a worker's report for the control plane. If the report shows that the replica can no
 // longer be written, it also releases the replica from the dead-man.
 func (f *workerFactory) publish(r *tarnv1.ReplicaReport) {
-	as := f.lease.workers.assignment(r.GetReplicaId())
+	as := f.replicas.Assignment(r.GetReplicaId())
 	if as != nil && (replicate.Harmless(r) || droppedAddress(as, r)) {
 		f.lease.markSettled(as)
 	}
 	if as.GetTree() != nil {
-		f.lease.workers.regrouped.send()
+		f.survey.Send()
 	}
-	f.reports.publish(f.nfs.addFailure(r))
+	f.reports.publish(f.addFailure(r))
 }
 
-// refused implements factory. It reports the replica with the error POOL_UNAVAILABLE.
-func (f *workerFactory) refused(as *tarnv1.Assignment, err error) {
+// Refused implements factory. It reports the replica with the error POOL_UNAVAILABLE.
+func (f *workerFactory) Refused(as *tarnv1.Assignment, err error) {
 	f.reports.publish(&tarnv1.ReplicaReport{
 		ReplicaId: as.GetReplicaId(), ShareId: as.GetShareId(), LagBytes: -1, DirtyBytes: -1,
 		Error: &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE, Message: err.Error(), Retrying: true},
 	})
 }
 
-// failed implements factory.
-func (f *workerFactory) failed() { f.counters.WorkerRestarts.WithLabelValues("error").Inc() }
+// Failed implements factory.
+func (f *workerFactory) Failed() { f.counters.WorkerRestarts.WithLabelValues("error").Inc() }
 
-// left implements factory. It drops the replica's lease state, reports and metrics.
-func (f *workerFactory) left(as *tarnv1.Assignment) {
+// Left implements factory. It drops the replica's lease state, reports and metrics.
+func (f *workerFactory) Left(as *tarnv1.Assignment) {
 	f.lease.Forget(as.GetReplicaId())
-	f.lease.saved.forget(as.GetReplicaId())
 	f.order.forget(as.GetReplicaId())
 	f.reports.forget(as.GetReplicaId())
 	f.counters.Forget(as.GetShareId(), as.GetReplicaId())
@@ -166,7 +223,7 @@ func (f *workerFactory) hooks() replicate.Hooks {
 		Error: func(code tarnv1.ReplicaErrorCode) {
 			c.StepErrors.WithLabelValues(label(code, "REPLICA_ERROR_CODE_")).Inc()
 		},
-		Fence:       f.lease.count,
+		Fence:       c.CountFence,
 		Holds:       f.reports.holds,
 		Retained:    f.reports.retained,
 		StaleHolds:  func(n int) { c.StaleHolds.WithLabelValues().Add(float64(n)) },

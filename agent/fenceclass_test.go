@@ -14,6 +14,7 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/lease"
+	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -63,7 +64,7 @@ func TestFenceClassFallsWithWhatBacksTheHelper(t *testing.T) {
 func TestFenceClassNoneClaimsNothing(t *testing.T) {
 	cfg := Config{Fence: conf.FenceConfig{Class: conf.ClassNone}}.Defaults().Fence
 	l := &hostLease{cfg: Config{Fence: cfg}, deadman: &lease.Deadman{}}
-	if class, trouble := l.enforcedBy(); class != tarnv1.FenceClass_FENCE_CLASS_NONE || trouble != "" || l.class() != class {
+	if class, trouble := l.enforcedBy(); class != tarnv1.FenceClass_FENCE_CLASS_NONE || trouble != "" || l.Class() != class {
 		t.Errorf("class %v, trouble %q", class, trouble)
 	}
 }
@@ -112,7 +113,7 @@ func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
 		deadman, _ := lease.NewDeadman(lease.DeadmanConfig{Command: []string{"unused"}})
 		l := &hostLease{
 			cfg: Config{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
-			actions: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "actions"}, []string{"action", "result"}),
+			count: metrics.NewAgent(prometheus.NewRegistry()).CountFence,
 		}
 		target := lease.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}
 		deadman.Inherit([]lease.Armed{{Target: target, Deadline: 1}})

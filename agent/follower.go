@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/assigned"
-	"tarn/agent/pools"
+	"tarn/agent/conf"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -38,17 +38,23 @@ const (
 
 // follower polls the host's assignments and applies them to the lease, the workers and the purges.
 type follower struct {
-	control  *controlLink
-	host     *registration
-	held     *heldSettings
-	lease    *hostLease
-	reports  *reports
-	workers  *workers
-	purges   *pools.Purges
-	live     *liveness
-	log      *slog.Logger
-	offsite  *offsiteHost // nil unless the host is off-site
-	saved    *savedAssignments
+	control         *controlLink
+	times           conf.LeaseConfig
+	certificateEnds func() time.Time
+	registerHost    func(ctx context.Context, attempt func()) error
+	registerAgain   loop.Signal
+	live            *liveness
+	log             *slog.Logger
+
+	// These get each change of the assignments.
+	offsite       *offsiteHost // nil unless the host is off-site
+	lease         *hostLease
+	expectReports func(assigned.Change)
+	wantPurges    func([]*tarnv1.PurgeOrder)
+	workers       *supervisor
+	saved         *savedAssignments
+	countReplicas func(int)
+
 	assigned assigned.Set // the assignments applied so far
 }
 
@@ -58,9 +64,7 @@ func (f *follower) Run(ctx context.Context) error {
 	for failures := 0; ; {
 		f.live.beat(loopFollow)
 		err := f.poll(ctx, failures == 0)
-		if isRevoked(err) {
-			f.lease.turnAway(ctx)
-		}
+		f.lease.TurnAwayIfRevoked(ctx, err)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -73,7 +77,7 @@ func (f *follower) Run(ctx context.Context) error {
 			if err := f.register(ctx); err != nil && ctx.Err() == nil {
 				return err
 			}
-		case f.lease.turnedAway.Load() && f.offsite == nil && f.assigned.Len() > 0:
+		case f.lease.TurnedAway() && f.offsite == nil && f.assigned.Len() > 0:
 			f.standDown(ctx)
 		default:
 			f.log.Warn("assignments could not be read", "err", err)
@@ -93,7 +97,7 @@ func (f *follower) begin(ctx context.Context) error {
 	err := f.register(ctx)
 	registered()
 	if alone.Wait(); err == nil {
-		f.lease.saved.wake(false)
+		f.lease.DropDormant()
 	}
 	return err
 }
@@ -101,17 +105,18 @@ func (f *follower) begin(ctx context.Context) error {
 // workAlone resumes the saved work unless a leader has refused this agent. Rights from an earlier boot wait for the
 // length of a lease, since the network and the nodes may still be starting.
 func (f *follower) workAlone(ctx context.Context) {
-	leases, rights, begun := f.lease.cfg.Lease, f.lease.resumed, time.Now()
-	if loop.Sleep(ctx, leases.Renew/2) != nil {
+	resumed := f.lease.Resumed()
+	begun := time.Now()
+	if loop.Sleep(ctx, f.times.Renew/2) != nil {
 		return
 	}
-	if !f.lease.pledger.rejected.Load() || len(rights) > 0 {
-		f.resume(rights)
+	if !f.lease.Rejected() || len(resumed) > 0 {
+		f.resume(resumed)
 	}
-	for range loop.Ticks(ctx, leases.Renew/2) {
-		if f.lease.isAlone(begun.Add(leases.Duration), f.host.peers.material.NotAfter()) {
-			if woken := f.lease.saved.wake(true); len(woken) > 0 {
-				f.resume(append(woken, rights...))
+	for range loop.Ticks(ctx, f.times.Renew/2) {
+		if f.lease.isAlone(begun.Add(f.times.Duration), f.certificateEnds()) {
+			if woken := f.lease.UseDormant(); len(woken) > 0 {
+				f.resume(append(woken, resumed...))
 			}
 		}
 		if f.lease.refusedForGood() && f.lease.Count() == 0 {
@@ -124,7 +129,7 @@ func (f *follower) workAlone(ctx context.Context) {
 // standDown ends all work of a host that is refused for good, and deletes its saved assignments. It exports no copy, and a clone
 // does not go on pulling in the original's name. The workers first get the time to unexport and unmount.
 func (f *follower) standDown(ctx context.Context) {
-	all := f.workers.assignments()
+	all := f.workers.Assignments()
 	for i, as := range all {
 		all[i] = proto.CloneOf(as)
 		all[i].Suspended = true
@@ -132,34 +137,34 @@ func (f *follower) standDown(ctx context.Context) {
 	f.assigned = assigned.Set{}
 	f.workers.apply(assigned.Change{After: all, Whole: true})
 	f.live.rest(loopFollow)
-	if loop.Sleep(ctx, f.lease.cfg.Lease.Duration) == nil {
+	if loop.Sleep(ctx, f.times.Duration) == nil {
 		f.workers.apply(assigned.Change{Whole: true})
-		f.saved.changed.send()
+		f.saved.SaveSoon()
 	}
 }
 
 // resume starts the workers of saved assignments. Those that were saved with a right come first.
-func (f *follower) resume(rights []*tarnv1.Assignment) {
+func (f *follower) resume(withRights []*tarnv1.Assignment) {
 	var others []*tarnv1.Assignment
 	if f.offsite == nil { // an off-site host trusts its clock only after the cluster has answered
 		others = f.saved.load()
 	}
 	byID := map[string]*tarnv1.Assignment{}
-	for _, as := range slices.Concat(others, rights) {
+	for _, as := range slices.Concat(others, withRights) {
 		byID[as.GetReplicaId()] = withoutDeletions(as)
 	}
 	if all := slices.Collect(maps.Values(byID)); len(all) > 0 {
 		f.log.Warn("the control plane does not answer; this host goes on with its saved work", "replicas", len(all))
 		f.lease.follow(all)
 		f.workers.apply(assigned.Change{After: all, Whole: true})
-		f.lease.saved.changed.send()
+		f.lease.SaveSoon()
 	}
 }
 
 // register registers the host, and counts each attempt as an iteration of the follower's loop.
 func (f *follower) register(ctx context.Context) error {
 	f.live.rest(loopFollow) // querying the storage's capabilities may block indefinitely
-	return f.host.register(ctx, func() { f.live.beat(loopFollow) })
+	return f.registerHost(ctx, func() { f.live.beat(loopFollow) })
 }
 
 // poll makes one long poll and applies the answer. With changes false, as after a failure, it requests
@@ -169,7 +174,7 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 	known := f.assigned.Revision
 	var since uint64
 	if known == 0 { // a lagging node's answer would revoke rights resumed from the previous agent
-		since = f.control.registered.Load()
+		since = f.control.registeredAt()
 	}
 	resp, err := call(ctx, f.control, "Assignments", hang+pollGrace, f.control.Assignments, &tarnv1.AssignmentsRequest{
 		HostId: f.control.host, AfterRevision: known, MaxWait: durationpb.New(hang), TakesChanges: changes, MinIndex: since,
@@ -184,7 +189,7 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 		// The backup may be older than this agent's session, whose reports would then be refused for ever. A host that
 		// can write waits for its operator: it could be a clone that was displaced, and would become a second writer.
 		f.log.Info("the control plane was restored; registering again")
-		f.held.again.send()
+		f.registerAgain.Send()
 	}
 	var change assigned.Change
 	if !resp.GetUnchanged() {
@@ -207,17 +212,11 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 // write end before anything else changes.
 func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
 	f.log.Debug("assignments", "revision", c.Revision, "replicas", f.assigned.Len())
-	if c.Whole {
-		f.lease.follow(c.After)
-	} else {
-		f.lease.Change(f.lease.wanted(c.Before), f.lease.wanted(c.After))
-	}
-	f.lease.spareInPlace(c.After)
-	f.lease.refreshTerms(c.After)
-	f.reports.expect(c)
-	f.purges.Want(purges)
+	f.lease.Assign(c)
+	f.expectReports(c)
+	f.wantPurges(purges)
 	f.workers.apply(c)
-	f.lease.saved.changed.send()
-	f.saved.changed.send()
-	f.held.assigned(f.assigned.Len())
+	f.lease.SaveSoon()
+	f.saved.SaveSoon()
+	f.countReplicas(f.assigned.Len())
 }

@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/internal/durable"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -21,7 +22,7 @@ type heldSettings struct {
 	// waits describes a changed base that is held back because the replicas are below the old one. It
 	// is nil if the base has not changed.
 	waits *tarnv1.HeldSetting
-	again signal // triggers a new registration
+	again loop.Signal // triggers a new registration
 	log   *slog.Logger
 
 	mu       sync.Mutex
@@ -33,7 +34,7 @@ type heldSettings struct {
 // openHeld reads the settings last in force. If the host's replicas are below another base than cfg
 // names, it sets cfg.Base to their base. With a helper it only logs an error, because the helper reads
 // the base from agent.toml itself and refuses other datasets.
-func openHeld(cfg *Config, again signal) (*heldSettings, error) {
+func openHeld(cfg *Config, again loop.Signal) (*heldSettings, error) {
 	f, err := conf.ReadInForce(cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -82,7 +83,7 @@ func (h *heldSettings) assigned(replicas int) {
 	fewer := replicas < h.replicas
 	h.replicas = replicas
 	if fewer && h.holds {
-		h.again.send()
+		h.again.Send()
 	}
 }
 

@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"tarn/agent/conf"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // heldBy opens the settings of a host that is configured by cfg.
 func heldBy(t *testing.T, cfg Config) *heldSettings {
 	t.Helper()
-	h, err := openHeld(&cfg, make(signal, 1))
+	h, err := openHeld(&cfg, loop.NewSignal())
 	if err != nil {
 		t.Fatal(err)
 	}

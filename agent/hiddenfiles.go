@@ -39,7 +39,7 @@ func (t *trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment, in tr
 // mountedMember returns the replica of any mounted member, or "".
 func (t *trees) mountedMember(in tree.Input) string {
 	for id := range in.Members {
-		if t.workers.report(id).GetMountpoint() != "" {
+		if t.workers.Report(id).GetMountpoint() != "" {
 			return id
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -24,8 +25,8 @@ const (
 // Safe for concurrent use.
 type inquiries struct {
 	answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer
-	ready  signal // there is an answer to send
-	kick   signal
+	ready  loop.Signal // there is an answer to send
+	kick   loop.Signal
 
 	mu    sync.Mutex
 	known map[string]bool // by id: waiting, being answered, or answer not yet sent
@@ -33,8 +34,9 @@ type inquiries struct {
 	done  []*tarnv1.InquiryAnswer
 }
 
-func newInquiries(answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer, ready signal) *inquiries {
-	return &inquiries{answer: answer, ready: ready, kick: make(signal, 1), known: map[string]bool{}}
+// newInquiries sends ready whenever an answer waits for a report.
+func newInquiries(answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer, ready loop.Signal) *inquiries {
+	return &inquiries{answer: answer, ready: ready, kick: loop.NewSignal(), known: map[string]bool{}}
 }
 
 // ask queues questions. It skips known ones, since the leader repeats a question until it has the
@@ -49,12 +51,12 @@ func (q *inquiries) ask(questions []*tarnv1.Inquiry) {
 		q.known[i.GetId()] = true
 		q.queue = append(q.queue, i)
 	}
-	q.kick.send()
+	q.kick.Send()
 }
 
 // run answers queued questions until ctx ends.
 func (q *inquiries) run(ctx context.Context) error {
-	return runAll(ctx, slices.Repeat([]func(context.Context) error{q.work}, answersAtOnce)...)
+	return loop.RunAll(ctx, slices.Repeat([]func(context.Context) error{q.work}, answersAtOnce)...)
 }
 
 func (q *inquiries) work(ctx context.Context) error {
@@ -71,7 +73,7 @@ func (q *inquiries) work(ctx context.Context) error {
 			q.mu.Lock()
 			q.done = append(q.done, a)
 			q.mu.Unlock()
-			q.ready.send()
+			q.ready.Send()
 		}
 	}
 }
@@ -84,7 +86,7 @@ func (q *inquiries) next() *tarnv1.Inquiry {
 	}
 	i := q.queue[0]
 	if q.queue = q.queue[1:]; len(q.queue) > 0 {
-		q.kick.send()
+		q.kick.Send()
 	}
 	return i
 }

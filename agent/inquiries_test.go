@@ -10,12 +10,13 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 func TestInquiriesAreAnsweredOnce(t *testing.T) {
 	asked := map[string]*atomic.Int32{"a": {}, "b": {}} // several goroutines answer at once
-	ready := make(signal, 10)
+	ready := make(loop.Signal, 10)
 	q := newInquiries(func(_ context.Context, i *tarnv1.Inquiry) *tarnv1.InquiryAnswer {
 		asked[i.GetId()].Add(1)
 		return &tarnv1.InquiryAnswer{Id: i.GetId()}

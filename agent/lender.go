@@ -15,6 +15,7 @@ import (
 	"tarn/agent/properties"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -32,7 +33,7 @@ type lender struct {
 	storage replicate.Engine
 	board   *stream.Board
 	publish func(*tarnv1.ReplicaReport)
-	wake    signal
+	wake    loop.Signal
 	lent    *lentStates
 
 	mu       sync.Mutex
@@ -44,11 +45,17 @@ type lender struct {
 // lentStates has the last state that each lender is to send, by replica. Retention keeps those.
 type lentStates struct{ sync.Map }
 
+// all implements replicate.Config.Lent.
 func (l *lentStates) all() (states []zfs.GUID) {
 	for _, guid := range l.Range {
 		states = append(states, guid.(zfs.GUID)) //nolint:forcetypeassert // only Assign stores
 	}
 	return states
+}
+
+// newLender returns the driver of a replica with Offsite.lent_guid.
+func (l *lentStates) newLender(storage replicate.Engine, board *stream.Board, publish func(*tarnv1.ReplicaReport)) driver {
+	return &lender{storage: storage, board: board, publish: publish, wake: loop.NewSignal(), lent: l}
 }
 
 // Worker implements driver.
@@ -60,7 +67,7 @@ func (l *lender) Assign(a *tarnv1.Assignment) {
 	defer l.mu.Unlock()
 	l.assigned = a
 	l.lent.Store(a.GetReplicaId(), zfs.GUID(a.GetOffsite().GetLentUntil()))
-	l.wake.send()
+	l.wake.Send()
 }
 
 // Report implements driver.

@@ -16,16 +16,16 @@ import (
 )
 
 // noteNames keeps conf.NamesFile up to date until ctx ends.
-func (w *workers) noteNames(ctx context.Context) error {
-	for noted := w.cfg.ShareNames(); ; _ = loop.Sleep(ctx, time.Second) {
+func (a *Agent) noteNames(ctx context.Context) error {
+	for noted := a.cfg.ShareNames(); ; _ = loop.Sleep(ctx, time.Second) {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-w.reassigned:
+		case <-a.wake.names:
 		}
 		names := map[string]string{}
-		for _, as := range w.assignments() {
-			if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetMemberName() == "" && w.cfg.Storage == conf.StorageZFS {
+		for _, as := range a.workers.Assignments() {
+			if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetMemberName() == "" && a.cfg.Storage == conf.StorageZFS {
 				if names[as.GetShareId()] = as.GetShareName(); as.GetContainer() != "" {
 					names[as.GetShareId()+conf.RootSuffix] = as.GetContainer()
 				}
@@ -35,8 +35,8 @@ func (w *workers) noteNames(ctx context.Context) error {
 			continue
 		}
 		text, _ := json.Marshal(names) // a map of strings always encodes
-		if err := durable.Replace(filepath.Join(w.cfg.DataDir, conf.NamesFile), text); err != nil {
-			w.log.Warn("tarn mark finds new shares only by their datasets", "err", err)
+		if err := durable.Replace(filepath.Join(a.cfg.DataDir, conf.NamesFile), text); err != nil {
+			a.cfg.Logger.Warn("tarn mark finds new shares only by their datasets", "err", err)
 			continue
 		}
 		noted = names

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -22,11 +23,10 @@ import (
 // nfsServer monitors whether the host's NFS server responds. It probes over the network like a client,
 // because a hung server's process still exists.
 type nfsServer struct {
-	ask     func(context.Context) error // probes the server; nil if no server is configured
-	workers *workers
-	news    signal // triggers a report
-	log     *slog.Logger
-	clients connections
+	ask      func(context.Context) error // probes the server; nil if no server is configured
+	replicas View
+	news     loop.Signal // triggers a report
+	log      *slog.Logger
 
 	mu    sync.Mutex
 	err   error
@@ -40,8 +40,8 @@ const (
 	serverTries = 2
 )
 
-func newNFSServer(cfg Config, workers *workers, news signal) *nfsServer {
-	return &nfsServer{ask: newNFSProbe(cfg), workers: workers, news: news, log: cfg.Logger}
+func newNFSServer(cfg Config, replicas View, news loop.Signal) *nfsServer {
+	return &nfsServer{ask: newNFSProbe(cfg), replicas: replicas, news: news, log: cfg.Logger}
 }
 
 // newNFSProbe returns a function that probes the NFS server of cfg, or nil if none is configured.
@@ -73,7 +73,7 @@ func (s *nfsServer) run(ctx context.Context) error {
 	failed := 0
 	for range loop.Ticks(ctx, serverEvery) {
 		var err error
-		if s.workers.exporting() {
+		if s.exporting() {
 			err = s.ask(ctx)
 		}
 		if failed++; err == nil {
@@ -102,7 +102,7 @@ func (s *nfsServer) note(err error) {
 	default:
 		return
 	}
-	s.news.send()
+	s.news.Send()
 }
 
 // failure returns an error, with its remedy, while the server is down, and nil otherwise.
@@ -117,14 +117,14 @@ func (s *nfsServer) failure() error {
 
 // report returns the worker's current report for a replica, passed through addFailure.
 func (s *nfsServer) report(replicaID string) *tarnv1.ReplicaReport {
-	return s.addFailure(s.workers.report(replicaID))
+	return s.addFailure(s.replicas.Report(replicaID))
 }
 
 // addFailure marks the report of an active replica as not writable, with an export error, while the
 // NFS server that exports it is down. It changes r in place and returns it.
 func (s *nfsServer) addFailure(r *tarnv1.ReplicaReport) *tarnv1.ReplicaReport {
 	err := s.failure()
-	if err == nil || r.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE || !s.workers.exportedByHost(r) {
+	if err == nil || r.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE || !s.exportedByHost(r) {
 		return r
 	}
 	r.Writable = false
@@ -137,4 +137,17 @@ func (s *nfsServer) addFailure(r *tarnv1.ReplicaReport) *tarnv1.ReplicaReport {
 		}
 	}
 	return r
+}
+
+// exporting reports whether any share is exported through the host's main NFS server.
+func (s *nfsServer) exporting() bool {
+	return slices.ContainsFunc(s.replicas.Assignments(), func(as *tarnv1.Assignment) bool {
+		return s.exportedByHost(s.replicas.Report(as.GetReplicaId()))
+	})
+}
+
+// exportedByHost reports whether the host's main NFS server exports the replica. A replica in a share
+// network is exported by its share server instead, and that of a writable share by its engine.
+func (s *nfsServer) exportedByHost(r *tarnv1.ReplicaReport) bool {
+	return len(r.GetExports()) > 0 && r.GetMirror() == nil && s.replicas.Assignment(r.GetReplicaId()).GetExports().GetShareServer() == nil
 }

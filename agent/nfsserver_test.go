@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/conf"
+	"tarn/agent/workers/workerstest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -59,9 +60,8 @@ func TestHungNFSServerIsNoticed(t *testing.T) {
 }
 
 func TestShareNetworksDoNotNeedTheHostsServer(t *testing.T) {
-	w := newWorkers(Config{})
-	w.units["tenant"] = &unit{assignment: &tarnv1.Assignment{Exports: &tarnv1.Exports{ShareServer: &tarnv1.Endpoint{}}}}
-	s := &nfsServer{workers: w, err: context.DeadlineExceeded}
+	w := workerstest.Fixed{"tenant": &tarnv1.Assignment{Exports: &tarnv1.Exports{ShareServer: &tarnv1.Endpoint{}}}}
+	s := &nfsServer{replicas: w, err: context.DeadlineExceeded}
 	for id, want := range map[string]bool{"tenant": true, "other": false} {
 		r := &tarnv1.ReplicaReport{ReplicaId: id, ObservedRole: tarnv1.Role_ROLE_ACTIVE, Writable: true, Exports: []*tarnv1.ReportedExport{{}}}
 		if s.addFailure(r).GetWritable() != want {

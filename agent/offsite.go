@@ -41,12 +41,16 @@ type offsiteHost struct {
 }
 
 // newOffsiteHost returns nil unless the host is off-site.
-func newOffsiteHost(cfg Config, peers *peers, workers *workers) (*offsiteHost, error) {
+func newOffsiteHost(cfg Config, peers *peers, replicas View) (*offsiteHost, error) {
 	if !cfg.Offsite.Enabled {
 		return nil, nil
 	}
 	guard, err := offsite.Open(offsite.Config{
-		Dir: cfg.OffsiteDir(), Hold: time.Duration(cfg.Offsite.Hold), Silence: time.Duration(cfg.Offsite.Silence), Report: workers.report, Logger: cfg.Logger,
+		Dir:     cfg.OffsiteDir(),
+		Hold:    time.Duration(cfg.Offsite.Hold),
+		Silence: time.Duration(cfg.Offsite.Silence),
+		Report:  replicas.Report,
+		Logger:  cfg.Logger,
 	})
 	return &offsiteHost{Guard: guard, cfg: cfg, peers: peers, started: time.Now()}, err
 }
@@ -74,7 +78,7 @@ func (o *offsiteHost) run(ctx context.Context) error {
 		return nil
 	}
 	api, err := client.New(client.Config{
-		Addresses: o.peers.control.client.Nodes(), Learns: true, TLS: o.peers.controlTLS(), Dial: o.cfg.Dial, Attempt: backupPiece, Logger: o.cfg.Logger,
+		Addresses: o.peers.nodes(), Learns: true, TLS: o.peers.controlTLS(), Dial: o.cfg.Dial, Attempt: backupPiece, Logger: o.cfg.Logger,
 	})
 	if err != nil {
 		return err
@@ -84,13 +88,13 @@ func (o *offsiteHost) run(ctx context.Context) error {
 		if o.cfg.Tell == nil {
 			return errors.ErrUnsupported
 		}
-		return o.cfg.Tell(ctx, url, o.peers.material.Identity().Cluster, o.cfg.Name, began, ended)
+		return o.cfg.Tell(ctx, url, o.peers.cluster(), o.cfg.Name, began, ended)
 	})
 }
 
 // callers returns one peer for each host that recovers a share from this one.
 func (w *workers) callers() (all []*tarnv1.Peer) {
-	for _, as := range w.assignments() {
+	for _, as := range w.Assignments() {
 		all = append(all, as.GetPeers()...)
 	}
 	slices.SortFunc(all, func(a, b *tarnv1.Peer) int { return cmp.Compare(a.GetHostId(), b.GetHostId()) })
@@ -104,9 +108,9 @@ func (w *workers) awaitParents(member *tarnv1.Assignment) time.Duration {
 	if !recovered && member.GetCloneSource() == nil && (!member.GetEstablished() || member.GetMemberName() == "") {
 		return 0
 	}
-	all := w.assignments()
+	all := w.Assignments()
 	for _, as := range all {
-		if as.GetDataset() != "" && strings.HasPrefix(member.GetDataset(), as.GetDataset()+"/") && !w.report(as.GetReplicaId()).GetReady() {
+		if as.GetDataset() != "" && strings.HasPrefix(member.GetDataset(), as.GetDataset()+"/") && !w.Report(as.GetReplicaId()).GetReady() {
 			return time.Second + time.Duration(len(all))*5*time.Millisecond
 		}
 	}
@@ -116,7 +120,7 @@ func (w *workers) awaitParents(member *tarnv1.Assignment) time.Duration {
 // poolsOfLocalCopies returns the pools that have only local copies, and so may be away.
 func (w *workers) poolsOfLocalCopies() []string {
 	needed := map[string]bool{}
-	for _, as := range w.assignments() {
+	for _, as := range w.Assignments() {
 		needed[as.GetPool()] = needed[as.GetPool()] || !as.GetOffsite().GetLocal()
 	}
 	maps.DeleteFunc(needed, func(_ string, is bool) bool { return is })
@@ -125,7 +129,7 @@ func (w *workers) poolsOfLocalCopies() []string {
 
 // groupSize counts the shares of a group that follow their owner on a pool.
 func (w *workers) groupSize(pool, groupID string) (n int) {
-	for _, as := range w.assignments() {
+	for _, as := range w.Assignments() {
 		if as.GetGroupId() == groupID && as.GetPool() == pool && as.GetRole() == tarnv1.Role_ROLE_SECONDARY {
 			n++
 		}
@@ -138,8 +142,8 @@ const maxCopiesAnswer = 3 << 20
 
 // listCopies returns the datasets with states of shares on one pool or on all, except for the active replicas.
 func (e *examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (out *tarnv1.CopiesAnswer, err error) {
-	local := offsite.Local{Dir: e.cfg.OffsiteDir(), Engine: e.storage}
-	for _, p := range e.cfg.Pools {
+	local := offsite.Local{Dir: e.Host.OffsiteDir(), Engine: e.Storage}
+	for _, p := range e.Host.Pools {
 		if q.GetPool() == "" || q.GetPool() == p.Name {
 			local.Roots = append(local.Roots, p.Name)
 		}
@@ -153,7 +157,8 @@ func (e *examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (ou
 		if inventory.KindOf(c.Dataset) == place.Source {
 			continue
 		}
-		if m := c.Message(q, time.Duration(e.cfg.Offsite.Hold)); c.Divergent || e.workers.assignment(m.GetReplicaId()).GetRole() != tarnv1.Role_ROLE_ACTIVE {
+		m := c.Message(q, time.Duration(e.Host.Offsite.Hold))
+		if c.Divergent || e.Replicas.Assignment(m.GetReplicaId()).GetRole() != tarnv1.Role_ROLE_ACTIVE {
 			out.Copies = append(out.Copies, m)
 		}
 	}

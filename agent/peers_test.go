@@ -79,7 +79,7 @@ func TestRevokedPeersAreCutOff(t *testing.T) {
 		first, err = held.heads(ctx, nil)
 		return err == nil
 	})
-	if h.streams.peers.Known() {
+	if h.peers.Known() {
 		t.Fatal("a list is known that nobody has told")
 	}
 	ended := make(chan error, 1)
@@ -94,7 +94,7 @@ func TestRevokedPeersAreCutOff(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.update(func() { p.away, p.revoked = false, &tarnv1.Revocations{Digest: []byte("none")} })
-	eventually(t, "it is known that nobody is revoked", func() bool { return h.streams.peers.Known() })
+	eventually(t, "it is known that nobody is revoked", func() bool { return h.peers.Known() })
 	select {
 	case err := <-ended:
 		t.Fatalf("the poll ended before anybody was revoked: %v", err)

@@ -8,15 +8,15 @@ import (
 )
 
 // openPlaces returns the record of places: the helper's, or the agent's own.
-func openPlaces(cfg Config, storage conf.Storage, workers *workers) (home.Places, error) {
+func openPlaces(cfg Config, storage conf.Storage, replicas View) (home.Places, error) {
 	if cfg.Helper.Socket != "" {
 		return privsep.Client{Socket: cfg.Helper.Socket}, nil
 	}
 	settings := hostparts.PlaceConfig(cfg, storage)
 	settings.Taken = func() (dirs []string) {
-		for _, as := range workers.assignments() {
+		for _, as := range replicas.Assignments() {
 			if cfg.Place(as) == "" {
-				dirs = append(dirs, workers.report(as.GetReplicaId()).GetMountpoint())
+				dirs = append(dirs, replicas.Report(as.GetReplicaId()).GetMountpoint())
 			}
 		}
 		return dirs
@@ -24,9 +24,9 @@ func openPlaces(cfg Config, storage conf.Storage, workers *workers) (home.Places
 	return hostparts.OpenRecordOfPlaces(cfg, settings)
 }
 
-// datasetOf returns the dataset of an assigned replica, or "".
-func (w *workers) datasetOf(replicaID string) string {
-	if as := w.assignment(replicaID); as != nil {
+// DatasetOf returns the dataset of an assigned replica, or "".
+func (w *workers) DatasetOf(replicaID string) string {
+	if as := w.Assignment(replicaID); as != nil {
 		return w.cfg.Dataset(as)
 	}
 	return ""

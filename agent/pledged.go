@@ -38,8 +38,8 @@ func (p *pledger) loadPledged(dataDir string, saved []*tarnv1.Assignment) {
 }
 
 // keepPledged keeps pledgedFile up to date until ctx ends. It writes when an outage of the leader begins, and after it.
-func (p *pledger) keepPledged(ctx context.Context, w *workers) error {
-	file := filepath.Join(w.cfg.DataDir, pledgedFile)
+func (p *pledger) keepPledged(ctx context.Context, cfg Config, w leasedReplicas) error {
+	file := filepath.Join(cfg.DataDir, pledgedFile)
 	for written, failing := []byte(nil), false; ctx.Err() == nil; {
 		ids := p.dropOvertaken(w)
 		if text, _ := json.Marshal(ids); !slices.Equal(text, written) { // strings always encode
@@ -48,7 +48,7 @@ func (p *pledger) keepPledged(ctx context.Context, w *workers) error {
 				written, err = nil, errors.Join(err, os.RemoveAll(file))
 			}
 			if err != nil && !failing {
-				w.log.Warn("the pledges are not noted for the next agent", "err", err)
+				cfg.Logger.Warn("the pledges are not noted for the next agent", "err", err)
 			}
 			failing = err != nil
 		}
@@ -72,16 +72,16 @@ func (p *pledger) awaitChange(ctx context.Context, soon bool) {
 
 // dropOvertaken forgets the pledges that have ended, if their copy has left, or it and its members have newer data. It returns
 // the copies of the other pledges.
-func (p *pledger) dropOvertaken(w *workers) []string {
+func (p *pledger) dropOvertaken(w leasedReplicas) []string {
 	p.mu.Lock()
 	ended := maps.Clone(p.last)
 	p.mu.Unlock()
 	maps.DeleteFunc(ended, func(id string, last pledge) bool {
-		return time.Now().Before(last.until) || w.Revision() == 0 && w.assignment(id) == nil
+		return time.Now().Before(last.until) || w.Revision() == 0 && w.Assignment(id) == nil
 	})
-	for _, as := range w.assignments() {
+	for _, as := range w.Assignments() {
 		for _, id := range []string{as.GetReplicaId(), as.GetGroupReplicaId()} {
-			if last, ok := ended[id]; ok && !hasDataAfter(w.report(as.GetReplicaId()), last.at) {
+			if last, ok := ended[id]; ok && !hasDataAfter(w.Report(as.GetReplicaId()), last.at) {
 				delete(ended, id)
 			}
 		}

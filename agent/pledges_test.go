@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/stream"
+	"tarn/agent/workers/workerstest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -21,8 +22,8 @@ type pledgingCopy struct {
 	*pledger
 }
 
-func (c *pledgingCopy) assignment(string) *tarnv1.Assignment { return c.as }
-func (c *pledgingCopy) report(string) *tarnv1.ReplicaReport  { return c.seen }
+func (c *pledgingCopy) Assignment(string) *tarnv1.Assignment { return c.as }
+func (c *pledgingCopy) Report(string) *tarnv1.ReplicaReport  { return c.seen }
 
 func (c *pledgingCopy) asked() bool {
 	return c.pledge("h", "m", stream.Question{Owner: "owner", Copy: "copy", Epoch: 2, Wait: time.Minute, Served: true})
@@ -84,14 +85,15 @@ func TestSealWaitsForThePledgeAndTheStart(t *testing.T) {
 
 func TestSavedAssignmentsDeleteNothing(t *testing.T) {
 	var log bytes.Buffer
-	s := &savedAssignments{workers: newWorkers(Config{DataDir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))})}
+	replicas := workerstest.Fixed{}
+	s := &savedAssignments{replicas: replicas, cfg: Config{DataDir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))}}
 	for id, as := range map[string]*tarnv1.Assignment{
 		"copy":      {Role: tarnv1.Role_ROLE_SECONDARY, Established: true, RemovedSnapshots: []*tarnv1.WantedSnapshot{{}}},
 		"deleted":   {Role: tarnv1.Role_ROLE_DELETING, Established: true},
 		"reverting": {Role: tarnv1.Role_ROLE_ACTIVE, Established: true, Reverting: true},
 		"new":       {Role: tarnv1.Role_ROLE_ACTIVE},
 	} {
-		as.ReplicaId, s.workers.units[id] = id, &unit{assignment: as}
+		as.ReplicaId, replicas[id] = id, as
 	}
 	s.save()
 	if got := s.load(); len(got) != 1 || got[0].GetReplicaId() != "copy" || len(got[0].GetRemovedSnapshots()) > 0 {

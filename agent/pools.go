@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/cadence"
 	"tarn/agent/conf"
+	"tarn/agent/home"
 	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/place"
@@ -18,7 +19,9 @@ import (
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/internal/loop"
 	"tarn/metrics"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -36,36 +39,110 @@ type hostPools struct {
 	clocks      *retention.Clocks
 	workers     *workers
 	keys        poolKeys
-	// news triggers a report, and again triggers a new registration.
-	news, again signal
+	moved       func() // a pool has come or gone
 }
 
-func newHostPools(cfg Config, storage *hostStorage, exports hostparts.Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
-	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, rooms: map[string]*pools.Room{}, board: stream.NewBoard()}
-	p.clocks, p.inventories = retention.NewClocks(), map[string]*inventory.Pool{}
-	names := cfg.PoolNames()
-	for _, pool := range names {
-		if err := p.add(cfg, storage, pool); err != nil {
+// poolsConfig connects the pools to the rest of the agent.
+type poolsConfig struct {
+	host     Config
+	storage  *hostStorage
+	places   home.Places
+	board    *stream.Board
+	replicas *workers
+	exports  hostparts.Exporter
+	// unexports also stops the brick of a writable share.
+	unexports replicate.Exporter
+	leased    func(replicaID, dataset string) bool
+	// sweep wakes the search for orphans. report asks for a report, and moved says that a pool has come or gone.
+	sweep         loop.Signal
+	report, moved func()
+	counters      *metrics.Agent
+}
+
+func newHostPools(c poolsConfig) (*hostPools, error) {
+	p := &hostPools{
+		damages:     map[string]*pools.Damages{},
+		inventories: map[string]*inventory.Pool{},
+		cadences:    map[string]*cadence.Cadence{},
+		rooms:       map[string]*pools.Room{},
+		board:       c.board,
+		clocks:      retention.NewClocks(),
+		workers:     c.replicas,
+		moved:       c.moved,
+	}
+	p.orphans = newOrphans(c, p.inventories)
+	p.Watch = &pools.Watch{
+		Inventory: c.storage,
+		Names:     c.host.PoolNames(),
+		Every:     c.host.ReportInterval,
+		Prepare:   (&preparer{c.host, c.storage, p.orphans, &p.keys}).prepare,
+		Changed:   p.changed,
+		Log:       c.host.Logger,
+	}
+	for _, pool := range c.host.PoolNames() {
+		if err := p.add(c.host, c.storage, c.places, pool); err != nil {
 			return nil, err
 		}
 	}
-	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: hostparts.OpenTargets(cfg), Pools: p.inventories, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
-	p.orphans.Yield = func(ctx context.Context) { workers.awaitPromotions(ctx, sweepPatience) }
-	if len(cfg.Interfaces) > 0 {
-		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
-	}
-	p.Watch = &pools.Watch{
-		Inventory: storage, Names: names, Every: cfg.ReportInterval, Prepare: (&preparer{cfg, storage, p.orphans, &p.keys}).prepare,
-		Changed: p.changed, Log: cfg.Logger,
-	}
-	p.damages = map[string]*pools.Damages{}
-	for _, pool := range names {
-		p.damages[pool] = &pools.Damages{Storage: storage, Pool: pool, GUID: p.Prepared, Wake: make(chan struct{}, 1), Told: func() { workers.recheck(pool) }, Log: cfg.Logger}
-	}
-	purger := &purger{cfg, storage, p.orphans, workers}
-	p.purges = pools.NewPurges(purger.purge, func(result string) { counters.Purges.WithLabelValues(result).Inc() }, news.send, cfg.Logger)
+	purger := &purger{c.host, c.storage, p.orphans, c.replicas.Worker}
+	count := func(result string) { c.counters.Purges.WithLabelValues(result).Inc() }
+	p.purges = pools.NewPurges(purger.purge, count, c.report, c.host.Logger)
 	return p, nil
 }
+
+func newOrphans(c poolsConfig, inventories map[string]*inventory.Pool) *pools.Orphans {
+	orphans := &pools.Orphans{
+		Storage:  c.storage,
+		Exports:  c.unexports,
+		Targets:  hostparts.OpenTargets(c.host),
+		Places:   c.places,
+		Pools:    inventories,
+		Replicas: c.replicas,
+		Leased:   c.leased,
+		Wake:     c.sweep,
+		Told:     c.report,
+		Yield:    func(ctx context.Context) { c.replicas.awaitPromotions(ctx, sweepPatience) },
+		Log:      c.host.Logger,
+	}
+	if len(c.host.Interfaces) > 0 {
+		orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, c.exports) }
+	}
+	return orphans
+}
+
+// equip gives a worker the parts of its pool. No worker may use a pool before its base dataset has the right properties.
+func (p *hostPools) equip(c *replicate.Config) error {
+	if p.cadences[c.Pool] == nil {
+		return fmt.Errorf("host has no pool %q", c.Pool)
+	}
+	if err := p.Unprepared(c.Pool); err != nil {
+		return err
+	}
+	c.Cadence = p.cadences[c.Pool]
+	c.Inventory = p.inventories[c.Pool]
+	c.Crowded = p.rooms[c.Pool].Crowded
+	c.PoolEncrypts = p.keyOf(c.Pool).encrypts
+	c.PoolGUID = p.Prepared(c.Pool)
+	c.Clocks = p.clocks
+	c.Damage = p.damageOf
+	return nil
+}
+
+func (p *hostPools) keyOf(pool string) poolKey { return p.keys.of(pool) }
+
+func (p *hostPools) inventoryOf(dataset string) *inventory.Pool {
+	pool, _, _ := strings.Cut(dataset, "/")
+	return p.inventories[pool]
+}
+
+// tell adds the purges and the orphans to a report.
+func (p *hostPools) tell(req *tarnv1.ReportRequest) {
+	req.Purges = p.purges.Reports()
+	p.orphans.Tell(req)
+}
+
+// hear takes the leader's clock from its answer to a report.
+func (p *hostPools) hear(resp *tarnv1.ReportResponse) { p.clocks.Hear(resp) }
 
 // damageOf implements replicate.Config.Damage.
 func (p *hostPools) damageOf(dataset string) error {
@@ -76,9 +153,17 @@ func (p *hostPools) damageOf(dataset string) error {
 }
 
 // add sets up the inventory of one pool, and the tasks that read it.
-func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err error) {
+func (p *hostPools) add(cfg Config, storage *hostStorage, places home.Places, pool string) (err error) {
 	seen := inventory.New(storage.Storage, cfg.Root(pool))
 	p.inventories[pool] = seen
+	p.damages[pool] = &pools.Damages{
+		Storage: storage,
+		Pool:    pool,
+		GUID:    p.Prepared,
+		Wake:    loop.NewSignal(),
+		Told:    func() { p.workers.Recheck(pool) },
+		Log:     cfg.Logger,
+	}
 	p.properties = append(p.properties, &pools.Properties{
 		Inventory: seen, Set: storage.Set, Log: cfg.Logger,
 		Yield:   func(ctx context.Context) { p.workers.awaitPromotions(ctx, propertiesPatience) },
@@ -93,7 +178,7 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, pool string) (err erro
 	p.cadences[pool], err = cadence.New(cadence.Config{
 		Engine: storage, Inventory: seen, Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool), CheapCalls: cfg.Storage == conf.StorageDir,
 		Flush: func(ctx context.Context) error {
-			return p.orphans.Places.Do(ctx, place.Flush, place.Place{Dataset: pool})
+			return places.Do(ctx, place.Flush, place.Place{Dataset: pool})
 		},
 	})
 	return err
@@ -111,19 +196,32 @@ func (p *hostPools) Run(ctx context.Context) error {
 	for _, watch := range p.properties {
 		parts = append(parts, watch.Run)
 	}
-	return runAll(ctx, parts...)
+	return loop.RunAll(ctx, parts...)
 }
+
+// watchOnly runs the watch of the pools, and none of their other tasks, until ctx ends.
+func (p *hostPools) watchOnly(ctx context.Context) error { return p.Watch.Run(ctx) }
+
+// quiesce unexports the writable replicas of all present pools, and unmounts those that are not staying.
+func (p *hostPools) quiesce(ctx context.Context, staying map[string]bool) error {
+	return p.orphans.Quiesce(ctx, staying, p.Present()...)
+}
+
+// takeLast takes the last snapshots of a pool before the agent stops.
+func (p *hostPools) takeLast(ctx context.Context, pool string) error {
+	return p.cadences[pool].TakeLast(ctx)
+}
+
+func (p *hostPools) wantPurges(orders []*tarnv1.PurgeOrder) { p.purges.Want(orders) }
 
 // changed is called when pools became usable or were lost. It restarts their workers, and triggers an
 // orphan sweep, a report and a new registration.
 func (p *hostPools) changed(usable, lost []string) {
 	for _, pool := range append(usable, lost...) {
-		p.workers.recheck(pool)
-		signal(p.damages[pool].Wake).send()
+		p.workers.Recheck(pool)
+		loop.Wake(p.damages[pool].Wake)
 	}
-	p.workers.changed.send()
-	p.news.send()
-	p.again.send()
+	p.moved()
 }
 
 // listed returns the cached snapshots and bookmarks of a replica that takes snapshots on this host, or

@@ -84,7 +84,8 @@ func portPeers(t *testing.T, ca *identity.CA) *peers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := newPeers(Config{Logger: slog.New(slog.DiscardHandler)}, roleMaterial(t, ca, identity.RoleAgent), revoked, &controlLink{dialer: identity.NewDialer(&tls.Config{}, nil)})
+	cfg := Config{Logger: slog.New(slog.DiscardHandler)}
+	p, err := newPeers(cfg, roleMaterial(t, ca, identity.RoleAgent), revoked, nil, identity.NewDialer(&tls.Config{}, nil))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"tarn/agent/conf"
 	"tarn/agent/divergent"
 	"tarn/agent/pools"
+	"tarn/agent/replicate"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -19,7 +20,7 @@ type purger struct {
 	cfg     Config
 	storage conf.Storage
 	orphans *pools.Orphans
-	workers *workers
+	worker  func(replicaID string) *replicate.Worker
 }
 
 // purge destroys the divergent copy that an order names. It fails if the order's pool is not
@@ -45,7 +46,7 @@ func (p *purger) awaitUnlisted(ctx context.Context, o *tarnv1.PurgeOrder) {
 	if err := p.orphans.Sweep(ctx); err != nil && ctx.Err() == nil {
 		p.cfg.Logger.Warn("datasets could not be looked through", "err", err)
 	}
-	w := p.workers.worker(o.GetReplicaId())
+	w := p.worker(o.GetReplicaId())
 	if w == nil {
 		return
 	}

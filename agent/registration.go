@@ -31,9 +31,10 @@ type registration struct {
 	cfg      Config
 	control  *controlLink
 	storage  *hostStorage
-	lease    *hostLease
+	lease    registeredLease
 	pools    *hostPools
-	peers    *peers
+	revoke   func(*tarnv1.Revocations)
+	again    loop.Signal // asks for a new registration
 	ring     *ringPart
 	held     *heldSettings
 	able     *prometheus.GaugeVec // metric of the storage's capabilities
@@ -44,12 +45,18 @@ type registration struct {
 	mirrored string // the value of writableFeature that was last registered
 }
 
+// registeredLease is the part of the lease that a registration needs.
+type registeredLease interface {
+	Class() tarnv1.FenceClass
+	EndStandingIfRejected(ctx context.Context, err error)
+}
+
 // describe returns the host record to register.
 func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	status := r.pools.Status()
 	host := &tarnv1.Host{
 		Id: r.control.host, Name: r.cfg.Name, AvailabilityZone: r.cfg.AvailabilityZone, Address: r.cfg.Advertise,
-		Backend: r.cfg.Backend, Version: r.cfg.Version, FenceClass: r.lease.class(), SessionId: r.control.session,
+		Backend: r.cfg.Backend, Version: r.cfg.Version, FenceClass: r.lease.Class(), SessionId: r.control.session,
 		Capabilities: r.storage.features(ctx, r.cfg), GossipAddress: r.ring.address(ctx), Machine: r.cfg.Machine,
 	}
 	if host.Offsite = r.cfg.Offsite.Enabled; host.GetOffsite() {
@@ -68,7 +75,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	}
 	for _, p := range r.cfg.Pools {
 		pool := describePool(p, pools.Find(status, p.Name))
-		pool.Capabilities = r.pools.keys.of(p.Name).addTo(pool.GetCapabilities())
+		pool.Capabilities = r.pools.keyOf(p.Name).addTo(pool.GetCapabilities())
 		if r.mirrored == "true" && p.ReplicationDomain != "" {
 			pool.ReplicationTypes = append(pool.ReplicationTypes, tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE)
 		}
@@ -214,7 +221,7 @@ func (r *registration) Run(ctx context.Context) error {
 				continue
 			}
 			known = now
-		case <-r.held.again:
+		case <-r.again:
 		}
 		if err := r.register(ctx, func() {}); err != nil {
 			return err
@@ -226,7 +233,7 @@ func (r *registration) Run(ctx context.Context) error {
 // attempt before each try.
 func (r *registration) register(ctx context.Context, attempt func()) error {
 	select {
-	case <-r.held.again: // this registration serves a pending trigger, too
+	case <-r.again: // this registration serves a pending trigger, too
 	default:
 	}
 	host := r.describe(ctx)
@@ -238,12 +245,12 @@ func (r *registration) register(ctx context.Context, attempt func()) error {
 	for failures := 0; ; failures++ {
 		attempt()
 		resp, err := call(ctx, r.control, "Register", hostparts.CallTimeout, r.control.Register, &tarnv1.RegisterRequest{Host: host})
-		if r.control.registered.Load() == 0 { // once registered, lease renewals detect a rejection
-			r.lease.endStandingIfRejected(ctx, err)
+		if !r.control.isRegistered() { // once registered, lease renewals detect a rejection
+			r.lease.EndStandingIfRejected(ctx, err)
 		}
 		if err == nil {
-			r.control.registered.Store(resp.GetHost().GetRevision())
-			r.peers.revoke(resp.GetRevocations())
+			r.control.noteRegistered(resp.GetHost().GetRevision())
+			r.revoke(resp.GetRevocations())
 			r.held.registered(resp.GetHost())
 			r.ring.announce(host.GetCapabilities())
 			r.cfg.Logger.Info("registered", "host", r.control.host, "session", r.control.session, "cluster", resp.GetClusterId())

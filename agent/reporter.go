@@ -23,26 +23,28 @@ const coalesce = 100 * time.Millisecond
 // reporter sends the host's state to the leader: changes promptly, and a full report every interval.
 // It passes the contents of the responses on to the other components.
 type reporter struct {
-	cfg       Config
-	control   *controlLink
-	lease     *hostLease
-	pools     *hostPools
-	peers     *peers
-	ring      *ringPart
-	inquiries *inquiries
-	reports   *reports
-	live      *liveness
-	clients   *connections
-	nfsPorts  *nfsPorts
-	offsite   *offsiteHost // nil unless the host is off-site
-	saved     *savedAssignments
-	leader    leadersReports
+	cfg         Config
+	control     *controlLink
+	replicas    View
+	lease       interface{ Tell(*tarnv1.ReportRequest) }
+	pools       *hostPools
+	peers       *peers
+	ring        *ringPart
+	inquiries   *inquiries
+	reports     *reports
+	news        loop.Signal
+	live        *liveness
+	clients     *connections
+	closedPorts func() []string
+	offsite     *offsiteHost // nil unless the host is off-site
+	saved       *savedAssignments
+	leader      leadersReports
 	// mends is set once a report had text that is not UTF-8, such as a path in an error of ZFS.
 	mends bool
 }
 
 // Run sends reports and answers the leader's inquiries until ctx ends.
-func (r *reporter) Run(ctx context.Context) error { return runAll(ctx, r.send, r.inquiries.run) }
+func (r *reporter) Run(ctx context.Context) error { return loop.RunAll(ctx, r.send, r.inquiries.run) }
 
 // send is the report loop. It runs until ctx ends.
 func (r *reporter) send(ctx context.Context) error {
@@ -55,7 +57,7 @@ func (r *reporter) send(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-r.reports.news:
+		case <-r.news:
 			if loop.Sleep(ctx, coalesce) != nil {
 				return nil
 			}
@@ -93,24 +95,22 @@ func (r *reporter) send(ctx context.Context) error {
 func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err error) {
 	req := r.reports.compose(full)
 	req.HostId, req.SessionId = r.control.host, r.control.session
-	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
-	req.FenceFailure, req.SystemDisk = r.lease.fenceFailure(), sysdisk.Look(r.cfg.DataDir)
-	req.ClosedNfsAddresses = r.nfsPorts.closed()
-	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
-	r.lease.saved.markEnded(req.GetReplicas())
-	r.lease.saved.rules.holdBack(req.GetReplicas(), r.lease.workers.assignment)
-	r.saved.rules.holdBack(req.GetReplicas(), r.lease.workers.assignment)
-	r.lease.addPledges(req.GetReplicas())
-	r.leader.abridge(req, time.Now(), r.lease.workers.assignment)
+	req.SentAt = timestamppb.Now()
+	req.CertificateEndsAt = timestamppb.New(r.peers.certificateEnds())
+	req.SystemDisk = sysdisk.Look(r.cfg.DataDir)
+	req.ClosedNfsAddresses = r.closedPorts()
+	r.lease.Tell(req)
+	r.saved.HoldBack(req.GetReplicas())
+	r.leader.abridge(req, time.Now(), r.replicas.Assignment)
 	if full {
 		req.Pools = r.pools.reports()
-		req.Connections = r.clients.report(r.lease.workers.assignments())
+		req.Connections = r.clients.report(r.replicas.Assignments())
 	}
-	req.Answers, req.Purges = r.inquiries.take(), r.pools.purges.Reports()
+	req.Answers = r.inquiries.take()
 	if r.offsite != nil {
 		req.HeldOrders, req.OverdueBackup = r.offsite.Report(), r.offsite.OverdueBackup()
 	}
-	r.pools.orphans.Tell(req)
+	r.pools.tell(req)
 	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
 	resp, err := call(ctx, r.control, "Report", hostparts.CallTimeout, r.control.Report, r.encodable(req))
 	if err != nil {
@@ -122,7 +122,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		r.inquiries.notSent(req.GetAnswers(), err)
 	} else {
 		r.leader.answered(resp, time.Now())
-		r.pools.clocks.Hear(resp)
+		r.pools.hear(resp)
 		r.peers.revoke(resp.GetRevocations())
 		r.inquiries.sent(req.GetAnswers())
 		r.inquiries.ask(resp.GetInquiries())

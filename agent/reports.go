@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/assigned"
 	"tarn/agent/retention"
+	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -18,12 +19,10 @@ import (
 // reports stores the latest report of each replica, and tracks which ones are unsent. Safe for
 // concurrent use.
 type reports struct {
-	// workers returns a replica's current report, or nil. Full reports need it because lag and
+	// current returns a replica's current report, or nil. Full reports need it because lag and
 	// progress change without being published.
-	workers interface {
-		report(replicaID string) *tarnv1.ReplicaReport
-	}
-	news signal // there is something to send
+	current func(replicaID string) *tarnv1.ReplicaReport
+	news    loop.Signal // there is something to send
 
 	mu       sync.Mutex
 	revision uint64          // revision of the assignments; 0 if none have been received
@@ -34,9 +33,10 @@ type reports struct {
 	sequence uint64
 }
 
-func newReports(nfs *nfsServer, news signal) *reports {
+// newReports sends news whenever there is something to report.
+func newReports(current func(replicaID string) *tarnv1.ReplicaReport, news loop.Signal) *reports {
 	return &reports{
-		workers: nfs, news: news,
+		current: current, news: news,
 		expected: map[string]bool{}, latest: map[string]*tarnv1.ReplicaReport{}, changed: map[string]bool{}, history: map[string]*history{},
 	}
 }
@@ -50,7 +50,7 @@ func (r *reports) publish(report *tarnv1.ReplicaReport) {
 	r.changed[id] = true
 	r.historyOf(id).note(report, time.Now())
 	r.mu.Unlock()
-	r.news.send()
+	r.news.Send()
 }
 
 // resend queues the latest report of a replica again, because a part that the reporter adds has changed.
@@ -59,7 +59,7 @@ func (r *reports) resend(replicaID string) {
 	defer r.mu.Unlock()
 	if r.latest[replicaID] != nil {
 		r.changed[replicaID] = true
-		r.news.send()
+		r.news.Send()
 	}
 }
 
@@ -106,7 +106,7 @@ func (r *reports) expect(change assigned.Change) {
 		r.expected[a.GetReplicaId()] = true
 	}
 	r.mu.Unlock()
-	r.news.send()
+	r.news.Send()
 }
 
 // forget drops the data of a replica that left this host, unless it has been assigned again.
@@ -130,7 +130,7 @@ func (r *reports) compose(full bool) *tarnv1.ReportRequest {
 	req := &tarnv1.ReportRequest{Sequence: r.sequence, AssignmentsRevision: r.revision, Full: full && r.revision > 0}
 	if full {
 		for id := range r.latest {
-			if now := r.workers.report(id); now != nil {
+			if now := r.current(id); now != nil {
 				r.latest[id] = now
 			}
 		}
@@ -147,6 +147,7 @@ func (r *reports) compose(full bool) *tarnv1.ReportRequest {
 	return req
 }
 
+// giveBack queues the replicas of a failed report again.
 func (r *reports) giveBack(req *tarnv1.ReportRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -197,6 +198,7 @@ func (h *history) note(r *tarnv1.ReplicaReport, now time.Time) {
 	}
 }
 
+// samples returns the metrics of the replicas.
 func (r *reports) samples() []metrics.LocalReplica {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/assigned"
 	"tarn/agent/retention"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -18,11 +19,7 @@ type workersOf map[string]*tarnv1.ReplicaReport
 
 func (w workersOf) report(id string) *tarnv1.ReplicaReport { return w[id] }
 
-func reportsOf(w workersOf) *reports {
-	r := newReports(nil, make(signal, 1))
-	r.workers = w
-	return r
-}
+func reportsOf(w workersOf) *reports { return newReports(w.report, loop.NewSignal()) }
 
 func TestSampleTellsWhatHappenedToAReplica(t *testing.T) {
 	r := reportsOf(nil)

@@ -20,7 +20,7 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.workers = &workers{cfg: Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}}
+		s.cfg = Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 		resumed, err := s.load(nil)
 		if err != nil {
 			t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
+	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -32,9 +33,9 @@ type ringPart struct {
 	roster atomic.Pointer[registered]
 
 	meta    gossip.Meta // this host's metadata at startup
-	control *controlLink
+	learn   func(nodes []string, leader string)
 	members *prometheus.GaugeVec // by state
-	news    signal               // triggers a report
+	news    func()               // triggers a report
 	log     *slog.Logger
 }
 
@@ -137,8 +138,27 @@ func (p *ringPart) address(ctx context.Context) string {
 	return p.ring.Addr()
 }
 
+// ringConfig connects the ring to the rest of the agent.
+type ringConfig struct {
+	Host            Config
+	HostID, Cluster string
+	// Revoked returns an error for a revoked identity.
+	Revoked func(id string) error
+	// Learn gets the addresses of the control-plane nodes in the ring, and that of their leader.
+	Learn        func(nodes []string, leader string)
+	Capabilities func(context.Context) map[string]string
+	// Report asks for a report to the leader.
+	Report   func()
+	Registry *prometheus.Registry
+	Counters *metrics.Agent
+}
+
+// Run takes part in the ring until ctx ends.
+func (p *ringPart) Run(ctx context.Context) error { return loop.IgnoreCanceled(ctx, p.ring.Run(ctx)) }
+
 // newRing prepares the host's gossip membership. It returns nil if gossip is not configured.
-func newRing(cfg Config, peers *peers, storage *hostStorage, registry *prometheus.Registry, counters *metrics.Agent, news signal) (*ringPart, error) {
+func newRing(c ringConfig) (*ringPart, error) {
+	cfg := c.Host
 	if cfg.Gossip.Bind == "" {
 		return nil, nil
 	}
@@ -153,23 +173,28 @@ func newRing(cfg Config, peers *peers, storage *hostStorage, registry *prometheu
 	ctx, cancel := context.WithTimeout(context.Background(), hostparts.CallTimeout)
 	defer cancel()
 	p := &ringPart{
-		file: file, revoked: peers.Check, control: peers.control, members: counters.GossipMembers, news: news, log: cfg.Logger,
+		file:    file,
+		revoked: c.Revoked,
+		learn:   c.Learn,
+		members: c.Counters.GossipMembers,
+		news:    c.Report,
+		log:     cfg.Logger,
 		meta: gossip.Meta{
-			Role: gossip.RoleAgent, HostID: peers.control.host, Zone: cfg.AvailabilityZone, StreamAddress: cfg.Advertise,
-			Capabilities: capabilityHash(storage.features(ctx, cfg)), Pools: uint32(len(cfg.Pools)),
+			Role: gossip.RoleAgent, HostID: c.HostID, Zone: cfg.AvailabilityZone, StreamAddress: cfg.Advertise,
+			Capabilities: capabilityHash(c.Capabilities(ctx)), Pools: uint32(len(cfg.Pools)),
 		},
 	}
 	p.ring, err = gossip.New(gossip.Config{
-		Bind: cfg.Gossip.Bind, Advertise: cfg.Gossip.Advertise, Key: keys[0], OtherKeys: keys[1:], Label: peers.material.Identity().Cluster,
+		Bind: cfg.Gossip.Bind, Advertise: cfg.Gossip.Advertise, Key: keys[0], OtherKeys: keys[1:], Label: c.Cluster,
 		Profile: gossip.Profile(cfg.Gossip.Profile), Peers: func() []string { return p.peers(cfg.Gossip.Join) },
 		Meta: p.meta, Accept: p.accept,
-		Refused: func(_ gossip.Member, err error) { counters.GossipRefused.WithLabelValues(gossip.Reason(err)).Inc() },
+		Refused: func(_ gossip.Member, err error) { c.Counters.GossipRefused.WithLabelValues(gossip.Reason(err)).Inc() },
 		Notify:  p.notify, Admit: identity.NewAdmission(identity.GossipLimits()).Admit, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
 	}
-	metrics.RegisterGossipKeys(registry, func() int { return len(file.Keyring().Keys) })
+	metrics.RegisterGossipKeys(c.Registry, func() int { return len(file.Keyring().Keys) })
 	file.Attach(p.ring)
 	return p, nil
 }
@@ -190,7 +215,7 @@ func (p *ringPart) announce(features map[string]string) {
 // notify is called when members join, leave or change. It updates the client's list of control-plane
 // nodes, and the metrics.
 func (p *ringPart) notify([]gossip.Event) {
-	p.control.client.Learn(p.ring.ControlNodes())
+	p.learn(p.ring.ControlNodes())
 	seen := p.ring.Stats()
 	for state, count := range map[gossip.State]int{
 		gossip.StateAlive: seen.Alive, gossip.StateFailed: seen.Failed, gossip.StateLeft: seen.Left,
@@ -206,6 +231,6 @@ func (p *ringPart) follow(orders *tarnv1.GossipOrders) {
 		p.log.Error("newer keys of the gossip ring could not be taken", "err", err)
 	}
 	if changed {
-		p.news.send() // the key rotation waits for this host's confirmation
+		p.news() // the key rotation waits for this host's confirmation
 	}
 }

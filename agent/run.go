@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/controlplane/identity"
+	"tarn/internal/loop"
 	"tarn/metrics"
 )
 
@@ -28,7 +29,7 @@ var ErrRestart = errors.New("the agent is started again")
 // clean shutdown. If a clone supersedes this machine, Run stops all work at once and only reports that
 // state until ctx ends.
 func (a *Agent) Run(ctx context.Context) error {
-	defer a.control.client.Close()
+	defer a.control.close()
 	// lasting is the context of the services that must outlive the workers: streams to other hosts,
 	// metrics and the dead-man.
 	lasting, stopLasting := context.WithCancel(context.WithoutCancel(ctx))
@@ -51,7 +52,7 @@ func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) err
 	working, stop := a.clones.untilSuperseded(ctx)
 	defer stop()
 	if a.clones.superseded() {
-		if err := ignoreCanceled(ctx, a.begin(ctx)); err != nil {
+		if err := loop.IgnoreCanceled(ctx, a.begin(ctx)); err != nil {
 			a.cfg.Logger.Error("the exports of an earlier run could not be resumed", "err", err)
 		}
 		a.guard(lasting, services)
@@ -60,7 +61,7 @@ func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) err
 	serving, hide := context.WithCancel(lasting)
 	context.AfterFunc(lasting, hide)
 	a.serveOthers(serving, services)
-	err := ignoreCanceled(working, a.begin(working))
+	err := loop.IgnoreCanceled(working, a.begin(working))
 	if err == nil {
 		a.guard(lasting, services)
 		err = a.work(working)
@@ -83,7 +84,7 @@ func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 	group.Go(func() error { return a.exports.Run(ctx) })
 	group.Go(func() error { return a.mirrors.Run(ctx) })
 	if !a.cfg.Offsite.Enabled { // an off-site host has no lease to lose
-		group.Go(func() error { a.control.client.KeepConnected(ctx); return nil })
+		group.Go(func() error { return a.control.keepConnected(ctx) })
 	}
 	if a.renewer != nil {
 		group.Go(func() error { return a.renewer.Run(ctx) })
@@ -94,16 +95,14 @@ func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 // process declares that there is nothing else to guard, which releases the watchdog or packet filter
 // of an earlier, possibly crashed, dead-man.
 func (a *Agent) guard(ctx context.Context, group *errgroup.Group) {
-	if a.lease.deadman != nil {
-		group.Go(func() error { return a.lease.deadman.Run(ctx) })
-	}
+	group.Go(func() error { return a.lease.RunDeadman(ctx) })
 }
 
 // serveOthers starts the stream server and gossip. Like the other services, they outlive the workers.
 func (a *Agent) serveOthers(ctx context.Context, group *errgroup.Group) {
 	group.Go(func() error { return a.streams.Run(ctx) })
 	if a.ring != nil {
-		group.Go(func() error { return ignoreCanceled(ctx, a.ring.ring.Run(ctx)) })
+		group.Go(func() error { return a.ring.Run(ctx) })
 	}
 }
 
@@ -124,29 +123,21 @@ func (a *Agent) work(ctx context.Context) error {
 	ctx, stop := a.untilCopied(ctx)
 	defer stop()
 	group, ctx := errgroup.WithContext(ctx)
-	a.workers.begin(ctx)
+	a.supervisor.begin(ctx)
 	group.Go(func() error {
-		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.dismissClients,
-			a.trees.run, a.offsite.run, a.workers.noteNames, a.saveAssignments, a.savePledged, a.serveLocalView, a.reporter.nfsPorts.run)
+		return loop.RunAll(ctx, a.lease.Run, a.saved.run, a.feed.Run, a.pools.Run, a.trees.run, a.offsite.run,
+			a.nfs.run, a.ports.run, a.renewAddresses, a.dismissClients, a.noteNames, a.serveLocalView)
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx); err != nil {
-			return ignoreCanceled(ctx, err)
+			return loop.IgnoreCanceled(ctx, err)
 		}
-		return runAll(ctx, a.follower.host.Run, a.reporter.Run, a.follower.Run)
+		return loop.RunAll(ctx, a.registration.Run, a.reporter.Run, a.follower.Run)
 	})
 	err := group.Wait()
 	// Wait for the workers only now, when the follower can no longer start new ones.
-	a.workers.wait()
+	a.supervisor.wait()
 	return err
-}
-
-func (a *Agent) saveAssignments(ctx context.Context) error {
-	return a.follower.saved.run(ctx, a.reporter.reports.resend)
-}
-
-func (a *Agent) savePledged(ctx context.Context) error {
-	return a.lease.pledger.keepPledged(ctx, a.workers)
 }
 
 // end saves the rights to write for the next agent process at a restart, and otherwise unexports and
@@ -154,8 +145,8 @@ func (a *Agent) savePledged(ctx context.Context) error {
 // enforce the leases if the next agent failed to start.
 func (a *Agent) end(restart bool) error {
 	a.lease.Release()
-	restart = restart && a.lease.deadman != nil && !a.clones.superseded()
-	err := a.lease.saved.save(restart)
+	restart = restart && a.lease.HasDeadman() && !a.clones.superseded()
+	err := a.lease.Save(restart)
 	if !restart {
 		return errors.Join(err, a.retire())
 	}
@@ -171,12 +162,12 @@ func (a *Agent) retire() error {
 	staying := a.stayingAtDeparture()
 	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
 	defer cancel()
-	err := a.pools.orphans.Quiesce(ctx, staying, a.pools.Present()...)
-	a.lease.count("retire", err)
+	err := a.pools.quiesce(ctx, staying)
+	a.counters.CountFence("retire", err)
 	if err != nil {
 		return fmt.Errorf("%w: %v", ErrStillMounted, err) // the class of its cause must not choose the exit status
 	}
-	for _, as := range a.workers.assignments() {
+	for _, as := range a.workers.Assignments() {
 		a.lease.markSettled(as)
 	}
 	return nil

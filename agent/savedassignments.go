@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/internal/durable"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -21,24 +22,47 @@ import (
 // leader answers.
 const assignmentsFile = "assignments"
 
+// After a save, the next one waits saveRest times as long as that took, and at least saveEvery.
+const (
+	saveRest  = 20
+	saveEvery = 500 * time.Millisecond
+)
+
 // savedAssignments keeps assignmentsFile.
 type savedAssignments struct {
-	workers *workers
-	changed signal
-	sum     [sha256.Size]byte // of the file
-	rules   savedRules
+	cfg       Config
+	replicas  View
+	confirmed func(replicaID string)
+	changed   loop.Signal
+	sum       [sha256.Size]byte // of the file
+	rules     savedRules
 }
 
-// openSavedAssignments also returns the assignments that the previous agent has saved.
-func openSavedAssignments(w *workers) (*savedAssignments, []*tarnv1.Assignment) {
-	s := &savedAssignments{workers: w, changed: make(signal, 1), rules: savedRules{awaited: make(signal, 1)}}
+// openSavedAssignments also returns the assignments that the previous agent has saved. confirmed is called with
+// each replica whose report no longer waits for the file.
+func openSavedAssignments(cfg Config, replicas View, confirmed func(replicaID string)) (*savedAssignments, []*tarnv1.Assignment) {
+	s := &savedAssignments{
+		cfg:       cfg,
+		replicas:  replicas,
+		confirmed: confirmed,
+		changed:   loop.NewSignal(),
+		rules:     savedRules{awaited: loop.NewSignal()},
+	}
 	former := s.load()
 	s.rules.add(func() []*tarnv1.Assignment { return former })
 	return s, former
 }
 
+// SaveSoon makes Run write the file.
+func (s *savedAssignments) SaveSoon() { s.changed.Send() }
+
+// HoldBack keeps a denial from being reported as applied while the file still admits the client.
+func (s *savedAssignments) HoldBack(reports []*tarnv1.ReplicaReport) {
+	s.rules.holdBack(reports, s.replicas.Assignment)
+}
+
 func (s *savedAssignments) file() string {
-	return filepath.Join(s.workers.cfg.DataDir, assignmentsFile)
+	return filepath.Join(s.cfg.DataDir, assignmentsFile)
 }
 
 // resumable returns the part of assignments that may be obeyed without the leader: it creates, deletes, reverts and
@@ -53,6 +77,7 @@ func resumable(all []*tarnv1.Assignment) (safe []*tarnv1.Assignment) {
 	return safe
 }
 
+// withoutDeletions returns an assignment without its orders to destroy, rename or put aside.
 func withoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
 	if len(as.GetRemovedSnapshots()) > 0 || as.GetWantedDataset() != "" || as.GetDamagedGuid() != 0 {
 		as = proto.CloneOf(as)
@@ -62,8 +87,8 @@ func withoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
 }
 
 // run saves the assignments after each change until ctx ends. It spends at most a twentieth of the time on that, unless a
-// report waits for it. It calls confirmed with the replica of each such report.
-func (s *savedAssignments) run(ctx context.Context, confirmed func(replicaID string)) error {
+// report waits for it.
+func (s *savedAssignments) run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -76,13 +101,13 @@ func (s *savedAssignments) run(ctx context.Context, confirmed func(replicaID str
 		}
 		begun := time.Now()
 		for _, id := range s.save() {
-			confirmed(id)
+			s.confirmed(id)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(max(gatherFactor*time.Since(begun), 5*coalesce)):
+		case <-time.After(max(saveRest*time.Since(begun), saveEvery)):
 		case <-s.rules.awaited:
-			s.changed.send()
+			s.changed.Send()
 		}
 	}
 }
@@ -90,7 +115,7 @@ func (s *savedAssignments) run(ctx context.Context, confirmed func(replicaID str
 // save removes the file if it cannot replace it: its retention policies and access rules may be outdated. It returns the
 // replicas whose reports no longer wait.
 func (s *savedAssignments) save() (released []string) {
-	all := s.rules.add(func() []*tarnv1.Assignment { return resumable(s.workers.assignments()) })
+	all := s.rules.add(func() []*tarnv1.Assignment { return resumable(s.replicas.Assignments()) })
 	slices.SortFunc(all, func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(&tarnv1.AssignmentsResponse{Assignments: all})
 	sum := sha256.Sum256(wire)
@@ -100,7 +125,7 @@ func (s *savedAssignments) save() (released []string) {
 	if s.sum = sum; err != nil {
 		clear(s.sum[:])
 		stays := os.RemoveAll(s.file())
-		s.workers.log.Warn("the assignments are not saved for the next agent", "err", errors.Join(err, stays))
+		s.cfg.Logger.Warn("the assignments are not saved for the next agent", "err", errors.Join(err, stays))
 		if all = nil; stays != nil {
 			return nil
 		}
@@ -132,7 +157,8 @@ func (s *savedAssignments) load() []*tarnv1.Assignment {
 		err = proto.Unmarshal(text[sha256.Size:], saved)
 	}
 	if err != nil {
-		s.workers.log.Warn("the saved assignments are damaged, and are ignored: copies and backups wait for the control plane", "file", s.file(), "err", err)
+		s.cfg.Logger.Warn("the saved assignments are damaged, and are ignored: copies and backups wait for the control plane",
+			"file", s.file(), "err", err)
 		return nil
 	}
 	for _, as := range saved.GetAssignments() {

@@ -19,7 +19,7 @@ func TestSavedAssignmentsExportNoCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	saved := &savedAssignments{workers: &workers{cfg: Config{DataDir: t.TempDir()}}}
+	saved := &savedAssignments{cfg: Config{DataDir: t.TempDir()}}
 	sum := sha256.Sum256(wire)
 	if err := os.WriteFile(saved.file(), append(sum[:], wire...), 0o600); err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -13,7 +14,7 @@ import (
 // while it could be undone in that way. The zero value has no rules. Safe for concurrent use.
 type savedRules struct {
 	// awaited, if set, is sent when a report waits for the files.
-	awaited signal
+	awaited loop.Signal
 
 	mu       sync.Mutex
 	possible map[string][]*tarnv1.Exports // by replica
@@ -67,7 +68,7 @@ func (s *savedRules) holdBack(reports []*tarnv1.ReplicaReport, assignment func(r
 		if slices.ContainsFunc(s.possible[id], wider) {
 			reports[i], s.held[id] = proto.CloneOf(r), true
 			reports[i].AppliedAccessRevision = 0
-			s.awaited.send()
+			s.awaited.Send()
 		}
 	}
 }

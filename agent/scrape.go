@@ -2,7 +2,6 @@ package agent
 
 import (
 	"math"
-	"time"
 
 	"tarn/agent/hostparts"
 	"tarn/agent/pools"
@@ -12,26 +11,28 @@ import (
 // local collects the agent's metric values for one Prometheus scrape.
 func (a *Agent) local() metrics.Local {
 	l := metrics.Local{
-		Replicas: a.reporter.reports.samples(), Pools: a.pools.samples(a.cfg), LeaseRemaining: math.NaN(), ControlContact: math.NaN(),
-		LeasedShares: a.lease.Count(), AssignmentsRevision: a.workers.Revision(), OrphanDatasets: a.pools.orphans.Counts(),
-		DeadmanUp: a.lease.deadman != nil && a.lease.deadman.Up(),
+		Replicas:            a.reports.samples(),
+		Pools:               a.pools.samples(a.cfg),
+		LeaseRemaining:      math.NaN(),
+		ControlContact:      math.NaN(),
+		LeasedShares:        a.lease.Count(),
+		AssignmentsRevision: a.workers.Revision(),
+		DeadmanUp:           a.lease.DeadmanUp(),
 	}
 	view := a.localView()
 	l.WithoutLeader, l.SharesByRight = view.WithoutLeader.Seconds(), map[string]int{string(hostparts.Stopped): 0, string(hostparts.ByLease): 0, string(hostparts.ByPledges): 0, string(hostparts.Standing): 0}
 	for _, s := range view.Shares {
 		l.SharesByRight[string(s.Right)]++
 	}
-	for _, c := range a.pools.orphans.Divergent() {
-		l.OrphanedCopies = append(l.OrphanedCopies, metrics.CopySample{Share: c.GetShareId(), Bytes: float64(c.GetUsedBytes())})
-	}
-	for peer, rtt := range a.streams.feed.RoundTrips() {
+	l.OrphanDatasets, l.OrphanedCopies = a.pools.orphanSamples()
+	for peer, rtt := range a.feed.RoundTrips() {
 		l.Links = append(l.Links, metrics.LinkSample{Host: a.cfg.Name, Peer: peer, RTT: rtt.Seconds()})
 	}
 	if end, ok := a.lease.Deadline(); ok {
 		l.LeaseRemaining = (end - a.cfg.Clock()).Seconds()
 	}
-	if at := a.control.answered.Load(); at != 0 {
-		l.ControlContact = time.Since(time.Unix(0, at)).Seconds()
+	if since, answered := a.control.silence(); answered {
+		l.ControlContact = since.Seconds()
 	}
 	return l
 }
@@ -47,4 +48,12 @@ func (p *hostPools) samples(cfg Config) []metrics.PoolSample {
 		})
 	}
 	return samples
+}
+
+// orphanSamples returns the number of orphans by pool, and the divergent copies whose replicas are gone.
+func (p *hostPools) orphanSamples() (counts map[string]int, copies []metrics.CopySample) {
+	for _, c := range p.orphans.Divergent() {
+		copies = append(copies, metrics.CopySample{Share: c.GetShareId(), Bytes: float64(c.GetUsedBytes())})
+	}
+	return p.orphans.Counts(), copies
 }

@@ -41,7 +41,7 @@ func (a *Agent) untilCopied(ctx context.Context) (working context.Context, stop 
 // finishCopies ends the writes of the active replicas, takes a last snapshot, and waits for the copies that
 // are reachable. A takeover after a clean shutdown then loses nothing.
 func (a *Agent) finishCopies(ctx context.Context) {
-	owners := slices.DeleteFunc(a.workers.assignments(), func(as *tarnv1.Assignment) bool {
+	owners := slices.DeleteFunc(a.workers.Assignments(), func(as *tarnv1.Assignment) bool {
 		return as.GetRole() != tarnv1.Role_ROLE_ACTIVE || as.GetMirror() != nil
 	})
 	if len(owners) == 0 {
@@ -57,7 +57,7 @@ func (a *Agent) finishCopies(ctx context.Context) {
 		if a.pools.Missing(pool) != nil {
 			continue
 		}
-		if err := a.pools.cadences[pool].TakeLast(snapshots); err != nil {
+		if err := a.pools.takeLast(snapshots, pool); err != nil {
 			a.cfg.Logger.Warn("the last writes may be in no snapshot", "pool", pool, "err", err)
 		}
 	}
@@ -68,7 +68,7 @@ func (a *Agent) finishCopies(ctx context.Context) {
 
 // takesNoWrites reports whether a replica is unmounted, or its pool has stopped.
 func (a *Agent) takesNoWrites(as *tarnv1.Assignment) bool {
-	r := a.workers.report(as.GetReplicaId())
+	r := a.workers.Report(as.GetReplicaId())
 	switch r.GetError().GetCode() {
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE:
 		return true
@@ -78,9 +78,9 @@ func (a *Agent) takesNoWrites(as *tarnv1.Assignment) bool {
 
 // isCopied reports whether each copy of an active replica has its newest snapshot, or does not ask for it now.
 func (a *Agent) isCopied(as *tarnv1.Assignment) bool {
-	worker := a.workers.worker(as.GetReplicaId())
+	worker := a.workers.Worker(as.GetReplicaId())
 	return worker == nil || !slices.ContainsFunc(as.GetPeers(), func(p *tarnv1.Peer) bool {
-		return !p.GetMayRest() && a.streams.server.Listens(p.GetHostId()) && !worker.HasCopied(p.GetReplicaId())
+		return !p.GetMayRest() && a.streams.listens(p.GetHostId()) && !worker.HasCopied(p.GetReplicaId())
 	})
 }
 

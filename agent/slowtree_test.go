@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/assigned"
 	"tarn/agent/cadence"
 	"tarn/agent/home"
 	"tarn/agent/inventory"
@@ -31,8 +32,10 @@ type slowTree struct {
 	replicate.Exporter
 	home.Places
 	*memzfs.Host
-	order *exportOrder
-	all   []*tarnv1.Assignment
+	t        *testing.T
+	replicas *supervisor
+	order    *exportOrder
+	all      []*tarnv1.Assignment
 	// each is the time of a mount or unmount, and the mount of the replica broken fails.
 	each   time.Duration
 	broken string
@@ -42,7 +45,8 @@ type slowTree struct {
 }
 
 func newSlowTree(t *testing.T, n int, each time.Duration, broken string) *slowTree {
-	s := &slowTree{Host: memzfs.New(1, "tank"), order: &exportOrder{workers: newWorkers(Config{})}, each: each, broken: broken}
+	set := newWorkers(Config{Base: "tarn", Logger: slog.New(slog.DiscardHandler)})
+	s := &slowTree{t: t, Host: memzfs.New(1, "tank"), order: &exportOrder{replicas: set}, each: each, broken: broken}
 	for i := range n {
 		id, name := strconv.Itoa(i), "tank"+strings.Repeat("/d", i+1)
 		props := replicate.RestingProperties(id, id, inventory.RolePrimary, 1)
@@ -53,15 +57,14 @@ func newSlowTree(t *testing.T, n int, each time.Duration, broken string) *slowTr
 			ReplicaId: id, ShareId: id, GroupId: "0", Pool: "tank", Dataset: name, Path: "/" + name, Role: tarnv1.Role_ROLE_ACTIVE, Epoch: 1,
 			Exports: &tarnv1.Exports{Member: i > 0, Fsid: id, Rules: []*tarnv1.ExportRule{{}}},
 		})
-		s.order.workers.units[id] = &unit{assignment: s.all[i]}
 	}
-	for _, as := range s.all {
-		s.start(t, as)
-	}
+	s.replicas = newSupervisor(set, s, func() {}, func() {})
+	s.replicas.begin(t.Context())
+	s.replicas.apply(assigned.Change{After: s.all})
 	return s
 }
 
-func (s *slowTree) start(t *testing.T, as *tarnv1.Assignment) {
+func (s *slowTree) Make(as *tarnv1.Assignment) (driver, error) {
 	log, board, seen := slog.New(slog.DiscardHandler), stream.NewBoard(), inventory.New(s.Host, "tank/tarn")
 	rounds, _ := cadence.New(cadence.Config{Engine: s.Host, Inventory: seen, Board: board, Logger: log})
 	w, err := replicate.NewWorker(replicate.Config{
@@ -71,16 +74,16 @@ func (s *slowTree) start(t *testing.T, as *tarnv1.Assignment) {
 		Lacks: replicate.Lacks{MountProperties: true},
 		Publish: func(r *tarnv1.ReplicaReport) {
 			if r.GetError() != nil && s.broken == "" {
-				t.Errorf("replica %s reports %v", r.GetReplicaId(), r.GetError())
+				s.t.Errorf("replica %s reports %v", r.GetReplicaId(), r.GetError())
 			}
 		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.order.workers.units[as.GetReplicaId()].enter(plainDriver{w}, func() {})
-	go w.Run(t.Context())
+	return plain(w), err
 }
+
+func (s *slowTree) Refused(_ *tarnv1.Assignment, err error) { s.t.Error(err) }
+func (s *slowTree) Failed()                                 { s.t.Error("a worker has ended") }
+func (*slowTree) Left(*tarnv1.Assignment)                   {}
 
 func (s *slowTree) note(event string) {
 	s.mu.Lock()
@@ -162,11 +165,11 @@ func TestTreeStopsBeforeItsOneSnapshotCall(t *testing.T) {
 		for _, as := range s.all {
 			as = proto.CloneOf(as)
 			as.Role, as.OpId = tarnv1.Role_ROLE_FENCED, "op"
-			s.order.workers.units[as.GetReplicaId()].assign(as)
+			s.replicas.apply(assigned.Change{After: []*tarnv1.Assignment{as}})
 		}
 		s.expect(t, 10*time.Second, "unmount 3, unmount 2, unmount 1, unmount 0, 4 snapshots")
 		for _, as := range s.all {
-			if r := s.order.workers.report(as.GetReplicaId()); r.GetDemoteAck() == nil {
+			if r := s.replicas.Report(as.GetReplicaId()); r.GetDemoteAck() == nil {
 				t.Errorf("no acknowledgement: %v", r)
 			}
 		}

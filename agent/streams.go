@@ -10,24 +10,38 @@ import (
 
 	"tarn/agent/mirror"
 	"tarn/agent/stream"
+	"tarn/internal/loop"
 	"tarn/metrics"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
-// streams serves replication streams to other agents, and runs the feed through which they announce
-// new snapshots.
+// streams serves replication streams to other agents.
 type streams struct {
-	cfg     Config
-	peers   *peers
-	server  *stream.Server
-	door    *stream.Door // listener for streams without TLS; nil if not configured
-	feed    *stream.Feed
-	live    *liveness
-	workers *workers
+	streamsConfig
+	server *stream.Server
+	door   *stream.Door // listener for streams without TLS; nil if not configured
 }
 
-func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools, lease *hostLease, live *liveness, counters *metrics.Agent) (s *streams, err error) {
-	workers := lease.workers
-	s = &streams{cfg: cfg, peers: peers, live: live, workers: workers}
+// streamsConfig connects the streams to the rest of the agent.
+type streamsConfig struct {
+	cfg       Config
+	peers     *peers
+	client    *stream.Client
+	relay     http.Handler
+	storage   *hostStorage
+	board     *stream.Board
+	tickets   *stream.Tickets
+	authorize func(peerHostID, shareID, replicaID string) (stream.Grant, error)
+	listed    func(replicaID string) []zfs.Version
+	callers   func() []*tarnv1.Peer
+	live      *liveness
+	counters  *metrics.Agent
+}
+
+func newStreams(c streamsConfig) (s *streams, err error) {
+	cfg := c.cfg
+	s = &streams{streamsConfig: c}
 	if plain := cfg.Stream; plain.PlainListen != "" {
 		cfg.Logger.Warn("streams to trusted networks leave without TLS", "networks", plain.Networks())
 		s.door, err = stream.NewDoor(stream.PlainConfig{
@@ -37,15 +51,12 @@ func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools
 			return nil, err
 		}
 	}
-	if s.feed, err = stream.NewFeed(stream.FeedConfig{Client: peers.client, Pledge: lease.pledger.pledge, Logger: cfg.Logger}); err != nil {
-		return nil, err
-	}
 	s.server, err = stream.NewServer(stream.Config{
-		Engine: storage, Board: pools.board, PeerID: peers.hostID, Logger: cfg.Logger, Door: s.door, Tickets: &lease.tickets,
-		Authorize: lease.authorize, Listed: unlessMarked(cfg, pools.listed), Can: storage.streamFlags,
+		Engine: c.storage, Board: c.board, PeerID: c.peers.hostID, Logger: cfg.Logger, Door: s.door, Tickets: c.tickets,
+		Authorize: c.authorize, Listed: unlessMarked(cfg, c.listed), Can: c.storage.streamFlags,
 		StallTimeout: cfg.Stream.StallTimeout, MaxStreams: cfg.Stream.MaxStreams,
 		Sent: func(share, replica string, n int64) {
-			counters.TransferBytes.WithLabelValues(share, replica, "send").Add(float64(n))
+			c.counters.TransferBytes.WithLabelValues(share, replica, "send").Add(float64(n))
 		},
 	})
 	return s, err
@@ -56,15 +67,18 @@ func (s *streams) Run(ctx context.Context) error {
 	if s.door == nil {
 		return s.serve(ctx)
 	}
-	return runAll(ctx, s.serve, s.door.Run)
+	return loop.RunAll(ctx, s.serve, s.door.Run)
 }
+
+// listens reports whether a host is asking for this one's new snapshots.
+func (s *streams) listens(hostID string) bool { return s.server.Listens(hostID) }
 
 // serve runs the HTTPS server for streams until ctx ends. Streams in progress are then aborted, and
 // their receivers resume later.
 func (s *streams) serve(ctx context.Context) error {
 	listener := s.cfg.Socket
 	if s.cfg.Offsite.Enabled {
-		listener = s.peers.client.Callbacks(s.workers.callers, s.cfg.Logger)
+		listener = s.client.Callbacks(s.callers, s.cfg.Logger)
 	} else if listener == nil {
 		var err error
 		if listener, err = new(net.ListenConfig).Listen(ctx, "tcp", s.cfg.Listen); err != nil {
@@ -73,11 +87,11 @@ func (s *streams) serve(ctx context.Context) error {
 	}
 	routes := http.NewServeMux()
 	routes.Handle("/", untilExpiry(s.server))
-	routes.Handle("GET "+mirror.Path, s.peers.relay)
+	routes.Handle("GET "+mirror.Path, s.relay)
 	routes.HandleFunc("POST "+stream.PathOffer, s.takeOffer)
 	server := &http.Server{
 		Handler:           routes,
-		TLSConfig:         s.peers.callers.Config(s.peers.material.ServerConfig("http/1.1")),
+		TLSConfig:         s.peers.serverTLS(),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       11 * time.Minute, // longer than receivers keep idle connections
 		MaxHeaderBytes:    64 << 10,
@@ -89,7 +103,7 @@ func (s *streams) serve(ctx context.Context) error {
 	s.live.beat(loopStreams)
 	s.cfg.Logger.Info("serving streams", "addr", listener.Addr().String())
 	done := make(chan error, 1)
-	go func() { done <- server.ServeTLS(s.peers.callers.Listener(listener), "", "") }()
+	go func() { done <- s.peers.serve(server, listener) }()
 	select {
 	case err := <-done:
 		return fmt.Errorf("serve streams: %w", err)
@@ -99,7 +113,7 @@ func (s *streams) serve(ctx context.Context) error {
 		s.cfg.Logger.Debug("close stream listener", "err", err)
 	}
 	<-done
-	s.peers.client.Close()
+	s.client.Close()
 	return nil
 }
 
@@ -109,5 +123,5 @@ func (s *streams) takeOffer(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 		return
 	}
-	s.peers.client.TakeOffer(w, id)
+	s.client.TakeOffer(w, id)
 }

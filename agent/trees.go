@@ -14,6 +14,7 @@ import (
 	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/place"
+	"tarn/agent/replicate"
 	"tarn/agent/tree"
 	"tarn/internal/asof"
 	"tarn/internal/loop"
@@ -27,6 +28,8 @@ const (
 	surveyEvery  = 10 * time.Second
 	surveyLatest = 40 * time.Second
 	surveyShare  = 10
+	// surveyPause collects the changes of many members into one survey.
+	surveyPause = 100 * time.Millisecond
 	// lostAfter is how long the dataset of a member has to be missing to count as destroyed.
 	lostAfter = 15 * time.Second
 )
@@ -35,17 +38,63 @@ const (
 type trees struct {
 	cfg     Config
 	storage conf.Storage
-	workers *workers
+	workers surveyedReplicas
 	places  home.Places
-	pools   map[string]*inventory.Pool // by name
+	poolOf  func(dataset string) *inventory.Pool
+	wake    loop.Signal
 	// The maps belong to run.
 	created tree.CreationTimes
 	last    map[string]lastSurvey // by the replica of the group's share
-	walked  map[zfs.GUID]walk
+	walked  walks
 	hidden  map[string]hiddenSearch // by the replica of the group's share
 	missing map[string]time.Time    // since when, by the replica of the member
 	// recovering has the groups that were being recovered at their last visit, by replica.
 	recovering map[string]bool
+}
+
+// surveyedReplicas are the replicas with which the trees are compared. The worker of a group gets its survey.
+type surveyedReplicas interface {
+	View
+	Worker(replicaID string) *replicate.Worker
+}
+
+// treesConfig connects the surveys to the rest of the agent.
+type treesConfig struct {
+	Host     Config
+	Storage  conf.Storage
+	Replicas surveyedReplicas
+	Places   home.Places
+	PoolOf   func(dataset string) *inventory.Pool
+	// Wake says that the assignments, or the report of a group's share, have changed.
+	Wake loop.Signal
+}
+
+// newTrees starts nothing.
+func newTrees(c treesConfig) *trees {
+	return &trees{
+		cfg:        c.Host,
+		storage:    c.Storage,
+		workers:    c.Replicas,
+		places:     c.Places,
+		poolOf:     c.PoolOf,
+		wake:       c.Wake,
+		created:    tree.CreationTimes{},
+		last:       map[string]lastSurvey{},
+		walked:     walks{},
+		hidden:     map[string]hiddenSearch{},
+		missing:    map[string]time.Time{},
+		recovering: map[string]bool{},
+	}
+}
+
+// Preview surveys a tree that is no group yet. It may be called during Run.
+func (t *trees) Preview(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error) {
+	in := t.input(root, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
+	in.Backup = q.GetBackup()
+	in.PoolKey = q.GetPoolKey()
+	in.HasFiles = walks{}.hasFiles(ctx, t.storage, in.Base)
+	survey, _, err := t.survey(ctx, in, false)
+	return survey, err
 }
 
 // lastSurvey says when a tree is to be surveyed again: at due, or as soon as its state differs.
@@ -56,19 +105,17 @@ type lastSurvey struct {
 
 // run surveys until ctx ends.
 func (t *trees) run(ctx context.Context) error {
-	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, tree.CreationTimes{}
-	t.walked, t.recovering, t.hidden = map[zfs.GUID]walk{}, map[string]bool{}, map[string]hiddenSearch{}
 	for ticker := time.Tick(surveyEvery / 2); ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-ticker:
-		case <-t.workers.regrouped:
+		case <-t.wake:
 		}
-		begun, all := time.Now(), t.workers.assignments()
-		maps.DeleteFunc(t.last, func(id string, _ lastSurvey) bool { return t.workers.assignment(id) == nil })
-		maps.DeleteFunc(t.missing, func(id string, _ time.Time) bool { return t.workers.assignment(id) == nil })
-		maps.DeleteFunc(t.hidden, func(id string, _ hiddenSearch) bool { return t.workers.assignment(id) == nil })
+		begun, all := time.Now(), t.workers.Assignments()
+		maps.DeleteFunc(t.last, func(id string, _ lastSurvey) bool { return t.workers.Assignment(id) == nil })
+		maps.DeleteFunc(t.missing, func(id string, _ time.Time) bool { return t.workers.Assignment(id) == nil })
+		maps.DeleteFunc(t.hidden, func(id string, _ hiddenSearch) bool { return t.workers.Assignment(id) == nil })
 		for _, as := range all {
 			if t.tellUncopied(as, all); as.GetTree() == nil {
 				continue
@@ -77,14 +124,14 @@ func (t *trees) run(ctx context.Context) error {
 				t.cfg.Logger.Warn("the datasets of a group could not be listed or prepared", "share", as.GetShareName(), "err", err)
 			}
 		}
-		_ = loop.Sleep(ctx, max(coalesce, time.Since(begun)))
+		_ = loop.Sleep(ctx, max(surveyPause, time.Since(begun)))
 	}
 }
 
 // visit surveys the tree of a group if that is due, and the group is served here or has just stopped.
 func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
 	id := group.GetReplicaId()
-	worker, report := t.workers.worker(id), t.workers.report(id)
+	worker, report := t.workers.Worker(id), t.workers.Report(id)
 	// A recovery may end before the placeholders were furnished, and the first survey would then report them bare.
 	if recovered := t.recovering[id]; group.GetRole() == tarnv1.Role_ROLE_SECONDARY || recovered {
 		if delete(t.recovering, id); group.GetRecovering() {
@@ -105,7 +152,7 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	}
 	var uncopied []zfs.Dataset
 	if !in.Backup { // the datasets of a backup stay as they are
-		in.Uncopied, in.HasFiles = func(d zfs.Dataset) { uncopied = append(uncopied, d) }, t.hasFiles(ctx, in.Base)
+		in.Uncopied, in.HasFiles = func(d zfs.Dataset) { uncopied = append(uncopied, d) }, t.walked.hasFiles(ctx, t.storage, in.Base)
 	}
 	survey, unseen, err := t.survey(ctx, in, t.last[id].state == now)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
@@ -136,12 +183,12 @@ func (t *trees) tellUncopied(group *tarnv1.Assignment, all []*tarnv1.Assignment)
 	var stays asof.Journal
 	for _, as := range all {
 		beside := as.GetGroupId() == group.GetGroupId() && as.GetPool() == group.GetPool() && as != group && as.GetRole() == tarnv1.Role_ROLE_SECONDARY
-		if beside && !as.GetEstablished() && t.workers.report(as.GetReplicaId()).GetHeadGuid() == 0 {
+		if beside && !as.GetEstablished() && t.workers.Report(as.GetReplicaId()).GetHeadGuid() == 0 {
 			stays = append(stays, asof.JournalOf(as.GetStays())...)
 		}
 	}
 	slices.SortStableFunc(stays, func(a, b asof.Stay) int { return cmp.Compare(a.ID, b.ID) })
-	if worker := t.workers.worker(group.GetReplicaId()); worker != nil {
+	if worker := t.workers.Worker(group.GetReplicaId()); worker != nil {
 		worker.SeeUncopied(stays.Abridged())
 	}
 }
@@ -163,11 +210,11 @@ func (t *trees) inputOf(group *tarnv1.Assignment, all []*tarnv1.Assignment) (tre
 
 // lookBack surveys the tree of a former owner once. A dataset in it that is no member has data that no replica has.
 func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
-	id, worker := group.GetReplicaId(), t.workers.worker(group.GetReplicaId())
+	id, worker := group.GetReplicaId(), t.workers.Worker(group.GetReplicaId())
 	if worker == nil || group.GetRole() != tarnv1.Role_ROLE_SECONDARY || tree.Arrival(group) == nil {
 		return nil
 	}
-	if worker.AwaitsTurn() || t.workers.report(id).GetDemoteAck() != nil { // clients still wait for the new owner
+	if worker.AwaitsTurn() || t.workers.Report(id).GetDemoteAck() != nil { // clients still wait for the new owner
 		return nil
 	}
 	in, members := t.inputOf(group, all)
@@ -186,7 +233,7 @@ func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*t
 // isLost reports whether both the surveys and its worker have missed the dataset of a member for long enough.
 func (t *trees) isLost(replicaID string) bool {
 	since, missing := t.missing[replicaID]
-	code := t.workers.report(replicaID).GetError().GetCode()
+	code := t.workers.Report(replicaID).GetError().GetCode()
 	return missing && time.Since(since) >= lostAfter && slices.Contains([]tarnv1.ReplicaErrorCode{
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, // another dataset has its name
@@ -203,7 +250,7 @@ func (t *trees) follow(in tree.Input, survey *tarnv1.TreeSurvey, unseen []string
 			t.missing[id] = time.Now()
 		}
 		name := cmp.Or(survey.GetRenamed()[m.Assignment.GetShareId()], m.Assignment.GetMemberName())
-		if worker := t.workers.worker(id); worker != nil && (missing || m.Assignment.GetDataset() != in.Root+"/"+name) {
+		if worker := t.workers.Worker(id); worker != nil && (missing || m.Assignment.GetDataset() != in.Root+"/"+name) {
 			worker.Look()
 		}
 	}
@@ -213,13 +260,8 @@ func (t *trees) input(root string, settings *tarnv1.Tree) tree.Input {
 	pool, _, _ := strings.Cut(root, "/")
 	return tree.Input{
 		Root: root, Base: t.cfg.Root(pool), Tree: settings, Members: map[string]tree.Member{},
-		Assigned: func(id string) bool { return t.workers.assignment(id) != nil },
+		Assigned: func(id string) bool { return t.workers.Assignment(id) != nil },
 	}
-}
-
-func (t *trees) poolOf(dataset string) *inventory.Pool {
-	pool, _, _ := strings.Cut(dataset, "/")
-	return t.pools[pool]
 }
 
 // survey compares a tree with its members. A routine survey shares a view that may be some seconds old.
@@ -234,7 +276,7 @@ func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (*tarnv
 // others returns tree.Input.Others. It is read after the listing, so that it has each replica whose dataset is listed.
 func (t *trees) others(in tree.Input) map[string]string {
 	names := map[string]string{}
-	for _, as := range t.workers.assignments() {
+	for _, as := range t.workers.Assignments() {
 		if _, member := in.Members[as.GetReplicaId()]; !member {
 			names[cmp.Or(as.GetContainer(), as.GetDataset())] = as.GetShareId()
 		}
@@ -244,12 +286,12 @@ func (t *trees) others(in tree.Input) map[string]string {
 
 // foreseeTree previews the adoption of a tree, or of the root of its copy.
 func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
-	root, err := e.storage.Dataset(ctx, q.GetDataset())
+	root, err := e.Storage.Dataset(ctx, q.GetDataset())
 	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root) && inventory.KindOf(root) != place.Inert
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
 	if found.PoolKey = root.InheritsPoolKey(); !container {
 		found, err = e.foreseeDataset(ctx, q)
-	} else if err = e.places.Do(ctx, place.CheckTree, place.Place{Dataset: q.GetDataset(), Path: found.GetPath(), Tree: "preview"}); err != nil {
+	} else if err = e.Places.Do(ctx, place.CheckTree, place.Place{Dataset: q.GetDataset(), Path: found.GetPath(), Tree: "preview"}); err != nil {
 		if why, refused := errors.AsType[place.Refusal](err); refused {
 			found.Obstacle, err = why.Error(), nil
 		}
@@ -261,10 +303,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 		return found, err
 	}
 	if found.Tree = new(tarnv1.TreeSurvey); found.GetObstacle() == "" {
-		in := e.trees.input(root.Name, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
-		in.Backup, in.HasFiles = q.GetBackup(), (&trees{storage: e.storage, walked: map[zfs.GUID]walk{}}).hasFiles(ctx, in.Base)
-		in.PoolKey = q.GetPoolKey()
-		found.Tree, _, err = e.trees.survey(ctx, in, false)
+		found.Tree, err = e.PreviewTree(ctx, root.Name, container, q)
 	}
 	return found, err
 }
@@ -272,7 +311,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 // inheritedKeyIn returns the obstacle of an existing copy in which a dataset inherits its key, or "". After a change of the
 // passphrase, a raw stream into its encryption root would leave it unmountable.
 func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, error) {
-	all, err := e.storage.Datasets(ctx, root)
+	all, err := e.Storage.Datasets(ctx, root)
 	if i := slices.IndexFunc(all, func(d zfs.Dataset) bool { return d.Encrypted && d.EncryptionRoot != d.Name }); i >= 0 {
 		return "dataset " + all[i].Name + " inherits the key of " + all[i].EncryptionRoot + ": give it and all others like it keys of their own first (zfs change-key -o keyformat=passphrase)", nil
 	}
@@ -281,23 +320,23 @@ func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, err
 
 // membersMounted implements replicate.Config.MembersMounted. The replica that asks is mounted, and has yet to report that.
 func (w *workers) membersMounted(as *tarnv1.Assignment) bool {
-	return !slices.ContainsFunc(w.assignments(), func(m *tarnv1.Assignment) bool {
+	return !slices.ContainsFunc(w.Assignments(), func(m *tarnv1.Assignment) bool {
 		fellow := m.GetGroupId() == as.GetGroupId() && m.GetPool() == as.GetPool() && m.GetReplicaId() != as.GetReplicaId()
-		return fellow && m.GetContainer() == "" && w.report(m.GetReplicaId()).GetMountpoint() == ""
+		return fellow && m.GetContainer() == "" && w.Report(m.GetReplicaId()).GetMountpoint() == ""
 	})
 }
 
 // awaitGroup implements replicate.Config.AwaitGroup. The programs that are bound to a group stop first. A container
 // has no mount that its members would keep busy, so it waits for them here.
 func (w *workers) awaitGroup(as *tarnv1.Assignment) error {
-	if root := w.worker(as.GetGroupReplicaId()); root != nil && root.Bound() {
+	if root := w.Worker(as.GetGroupReplicaId()); root != nil && root.Bound() {
 		return fmt.Errorf("%w: it waits until the units that are bound to the group have stopped", home.ErrWaits)
 	}
 	if as.GetContainer() == "" {
 		return nil
 	}
-	for _, m := range w.assignments() {
-		if m.GetGroupReplicaId() == as.GetReplicaId() && m.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.report(m.GetReplicaId()).GetMountpoint() != "" {
+	for _, m := range w.Assignments() {
+		if m.GetGroupReplicaId() == as.GetReplicaId() && m.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.Report(m.GetReplicaId()).GetMountpoint() != "" {
 			return fmt.Errorf("%w: it waits until %s is unmounted", home.ErrWaits, m.GetDataset())
 		}
 	}

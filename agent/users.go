@@ -11,13 +11,13 @@ import (
 
 // containers finds the containers that would keep a replica open after the programs that are bound to it have stopped.
 type containers struct {
-	cfg     Config
-	workers *workers
+	cfg      Config
+	replicas View
 }
 
 // unbound names those of a replica, and of the members below it.
 func (c containers) unbound(ctx context.Context, replicaID string) ([]string, error) {
-	top := c.workers.assignment(replicaID)
+	top := c.replicas.Assignment(replicaID)
 	if _, own := c.cfg.Engine.(hostparts.UserLister); own || top == nil {
 		return nil, nil
 	}
@@ -25,14 +25,14 @@ func (c containers) unbound(ctx context.Context, replicaID string) ([]string, er
 }
 
 func (c containers) mountpointsFrom(top *tarnv1.Assignment) []string {
-	dirs := []string{c.workers.report(top.GetReplicaId()).GetMountpoint()}
+	dirs := []string{c.replicas.Report(top.GetReplicaId()).GetMountpoint()}
 	if top.GetGroupId() == "" {
 		return dirs
 	}
-	for _, m := range c.workers.assignments() {
+	for _, m := range c.replicas.Assignments() {
 		below := m.GetGroupReplicaId() == top.GetReplicaId() || strings.HasPrefix(m.GetDataset(), top.GetDataset()+"/")
 		if below && m.GetGroupId() == top.GetGroupId() {
-			dirs = append(dirs, c.workers.report(m.GetReplicaId()).GetMountpoint())
+			dirs = append(dirs, c.replicas.Report(m.GetReplicaId()).GetMountpoint())
 		}
 	}
 	return dirs

@@ -19,10 +19,10 @@ const dismissEvery = 2 * time.Second
 func (a *Agent) dismissClients(ctx context.Context) error {
 	for compared, failing := uint64(0), false; loop.Sleep(ctx, dismissEvery) == nil; {
 		revision := a.workers.Revision()
-		if revision == compared && !failing || revision == 0 || slices.ContainsFunc(a.workers.assignments(), a.awaitsTurn) {
+		if revision == compared && !failing || revision == 0 || slices.ContainsFunc(a.workers.Assignments(), a.awaitsTurn) {
 			continue
 		}
-		err := a.dismissExcept(ctx, a.workers.assignments)
+		err := a.dismissExcept(ctx, a.workers.Assignments)
 		if err != nil && !failing && ctx.Err() == nil {
 			a.cfg.Logger.Warn("clients of a share that has left this host may still wait for it", "err", err)
 		}
@@ -33,7 +33,7 @@ func (a *Agent) dismissClients(ctx context.Context) error {
 
 // awaitsTurn reports whether a replica's worker will soon dismiss its clients, with one command for a whole tree.
 func (a *Agent) awaitsTurn(as *tarnv1.Assignment) bool {
-	w := a.workers.worker(as.GetReplicaId())
+	w := a.workers.Worker(as.GetReplicaId())
 	return w != nil && w.AwaitsTurn()
 }
 
@@ -77,10 +77,10 @@ func (w *workers) awaitPromotions(ctx context.Context, patience time.Duration) {
 		if as.GetTree() == nil {
 			return false
 		}
-		worker := w.worker(as.GetReplicaId())
+		worker := w.Worker(as.GetReplicaId())
 		return as.GetOpId() != "" || worker != nil && worker.Moves()
 	}
-	for begun := time.Now(); time.Since(begun) < patience && slices.ContainsFunc(w.assignments(), moves); {
+	for begun := time.Now(); time.Since(begun) < patience && slices.ContainsFunc(w.Assignments(), moves); {
 		if loop.Sleep(ctx, time.Second) != nil {
 			return
 		}

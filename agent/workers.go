@@ -24,11 +24,11 @@ import (
 
 // factory creates workers, and is notified of their failures and their end.
 type factory interface {
-	// make builds the driver of an assignment; it starts nothing.
-	make(*tarnv1.Assignment) (driver, error)
-	refused(*tarnv1.Assignment, error) // make has failed
-	failed()                           // a worker has stopped unexpectedly
-	left(*tarnv1.Assignment)           // the assignment was removed, and its worker has stopped
+	// Make builds the driver of an assignment; it starts nothing.
+	Make(*tarnv1.Assignment) (driver, error)
+	Refused(*tarnv1.Assignment, error) // Make has failed
+	Failed()                           // a worker has stopped unexpectedly
+	Left(*tarnv1.Assignment)           // the assignment was removed, and its worker has stopped
 }
 
 // driver runs a replica: its worker alone, a mirror.Replica around the worker, or a lender, which has no worker.
@@ -42,36 +42,49 @@ type driver interface {
 // plainDriver drives a replica by its worker alone.
 type plainDriver struct{ *worker }
 
+// plain returns the driver of a replica that needs only its worker.
+func plain(w *replicate.Worker) driver { return plainDriver{w} }
+
 type worker = replicate.Worker
 
 // Worker implements driver.
 func (d plainDriver) Worker() *replicate.Worker { return d.worker }
 
-// workers keeps one replicate.Worker running per assigned replica. Safe for concurrent use, except
-// that only one goroutine may call apply.
-type workers struct {
-	factory factory // set before begin
-	cfg     Config
-	changed signal // the assignments or the running workers have changed
-	log     *slog.Logger
-	// regrouped says that the assignments, or the report of a group's share, have changed.
-	regrouped signal
-	// reassigned says that the assignments have changed.
-	reassigned signal
+// View is the read-only part of the replicas that are assigned to a host.
+type View interface {
+	Assignment(replicaID string) *tarnv1.Assignment
+	Assignments() []*tarnv1.Assignment
+	Report(replicaID string) *tarnv1.ReplicaReport
+}
 
+// workers has the assignment and the running worker of each replica. Its supervisor changes it. Safe for concurrent use.
+type workers struct {
+	cfg      Config
 	revision atomic.Uint64 // revision of the applied assignments; 0 before the first
 
 	mu      sync.Mutex
-	base    context.Context    // parent context of all workers, set by begin
 	units   map[string]*unit   // by replica
 	leaving map[string][]*unit // by replica: no longer assigned, but still stopping
-	group   sync.WaitGroup
 }
 
+// newWorkers returns an empty set.
 func newWorkers(cfg Config) *workers {
-	return &workers{
-		cfg: cfg, changed: make(signal, 1), regrouped: make(signal, 1), reassigned: make(signal, 1), log: cfg.Logger, units: map[string]*unit{}, leaving: map[string][]*unit{},
-	}
+	return &workers{cfg: cfg, units: map[string]*unit{}, leaving: map[string][]*unit{}}
+}
+
+// supervisor keeps one worker running for each assigned replica. Only one goroutine may call Apply.
+type supervisor struct {
+	*workers
+	factory           factory
+	assigned, stopped func()
+	log               *slog.Logger
+	base              context.Context // the parent of the workers' contexts
+	group             sync.WaitGroup
+}
+
+// newSupervisor calls assigned after each change of the assignments, and stopped when an unassigned worker has ended.
+func newSupervisor(set *workers, f factory, assigned, stopped func()) *supervisor {
+	return &supervisor{workers: set, factory: f, assigned: assigned, stopped: stopped, log: set.cfg.Logger}
 }
 
 // unit supervises one replica: it holds the assignment and the current worker, which may be restarted.
@@ -85,24 +98,24 @@ type unit struct {
 	done chan struct{}
 }
 
-// begin sets the context of all workers. It must be called before apply.
-func (w *workers) begin(ctx context.Context) {
+// begin sets the context of all workers. It must be called before Apply.
+func (w *supervisor) begin(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.base = ctx
 }
 
-// wait blocks until all workers have stopped, which they do when the context given to begin ends.
-// apply must not be called during or after wait.
-func (w *workers) wait() {
+// wait blocks until all workers have stopped, which they do when the context given to Begin ends.
+// Apply must not be called during or after Wait.
+func (w *supervisor) wait() {
 	w.group.Wait()
 }
 
 // apply starts, updates and stops workers so that exactly the assigned ones run. It does not wait for
 // them, since a worker may take minutes to stop. It must receive every change, in order.
-func (w *workers) apply(change assigned.Change) {
+func (w *supervisor) apply(change assigned.Change) {
 	if change.Whole {
-		change.Before = w.assignments()
+		change.Before = w.Assignments()
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -127,14 +140,12 @@ func (w *workers) apply(change assigned.Change) {
 		}
 	}
 	w.revision.Store(change.Revision)
-	w.regrouped.send()
-	w.reassigned.send()
-	w.changed.send()
+	w.assigned()
 }
 
 // launch starts a unit for a replica. Its worker starts only after all earlier units of the same
 // replica have stopped. The caller holds w.mu.
-func (w *workers) launch(a *tarnv1.Assignment) *unit {
+func (w *supervisor) launch(a *tarnv1.Assignment) *unit {
 	ctx, stop := context.WithCancel(w.base)
 	u := &unit{assignment: a, stop: stop, done: make(chan struct{}), restart: func() {}}
 	earlier := slices.Clone(w.leaving[a.GetReplicaId()])
@@ -152,7 +163,7 @@ func (w *workers) launch(a *tarnv1.Assignment) *unit {
 
 // leave is called when a unit has stopped. If the unit is no longer assigned, it forgets the unit and
 // notifies the factory.
-func (w *workers) leave(u *unit) {
+func (w *supervisor) leave(u *unit) {
 	a := u.current()
 	w.mu.Lock()
 	rest := slices.DeleteFunc(w.leaving[a.GetReplicaId()], func(l *unit) bool { return l == u })
@@ -162,8 +173,8 @@ func (w *workers) leave(u *unit) {
 	}
 	w.mu.Unlock()
 	if over {
-		w.factory.left(a)
-		w.changed.send()
+		w.factory.Left(a)
+		w.stopped()
 	}
 }
 
@@ -175,12 +186,12 @@ func (w *workers) isLeaving(replicaID, pool string) bool {
 }
 
 // live runs the unit's worker until ctx ends. It replaces the worker when that fails (with backoff) or
-// when recheck asks for it. A panic is not recovered, and ends the agent.
-func (w *workers) live(ctx context.Context, u *unit) {
+// when Recheck asks for it. A panic is not recovered, and ends the agent.
+func (w *supervisor) live(ctx context.Context, u *unit) {
 	for failures := 0; ctx.Err() == nil; {
-		driver, err := w.factory.make(u.current())
+		driver, err := w.factory.Make(u.current())
 		if err != nil {
-			w.factory.refused(u.current(), err)
+			w.factory.Refused(u.current(), err)
 			w.log.Log(ctx, levelOfRefusal(u.current(), err), "assignment cannot be followed", "replica", u.current().GetReplicaId(), "err", err)
 			if loop.Backoff(ctx, failures) != nil {
 				return
@@ -198,7 +209,7 @@ func (w *workers) live(ctx context.Context, u *unit) {
 			return
 		}
 		if !asked {
-			w.factory.failed()
+			w.factory.Failed()
 			w.log.Error("worker ended; starting it again", "replica", u.current().GetReplicaId(), "err", err)
 			_ = loop.Backoff(ctx, failures)
 			failures++
@@ -243,9 +254,9 @@ func (u *unit) leave() {
 	u.driver, u.restart = nil, func() {}
 }
 
-// recheck restarts the workers of the named dataset and of its descendants, which discards their
+// Recheck restarts the workers of the named dataset and of its descendants, which discards their
 // cached state. Call it after the datasets were changed from outside the workers.
-func (w *workers) recheck(name string) {
+func (w *workers) Recheck(name string) {
 	for _, u := range w.all() {
 		u.mu.Lock()
 		if u.driver != nil && u.driver.Worker() != nil && strings.HasPrefix(u.driver.Worker().Dataset()+"/", name+"/") {
@@ -267,8 +278,8 @@ func (w *workers) all() []*unit {
 
 // on returns the running workers of a pool.
 func (w *workers) on(pool string) (list []*replicate.Worker) {
-	for _, as := range w.assignments() {
-		if worker := w.worker(as.GetReplicaId()); worker != nil && as.GetPool() == pool {
+	for _, as := range w.Assignments() {
+		if worker := w.Worker(as.GetReplicaId()); worker != nil && as.GetPool() == pool {
 			list = append(list, worker)
 		}
 	}
@@ -278,8 +289,8 @@ func (w *workers) on(pool string) (list []*replicate.Worker) {
 // errNotHere is returned to a peer that asks for a replica that this host does not have.
 var errNotHere = errors.New("replica is not on this host")
 
-// authorize returns the grant under which another host may pull a replica, or an error if it may not.
-func (w *workers) authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
+// Authorize returns the grant under which another host may pull a replica, or an error if it may not.
+func (w *workers) Authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
 	as, d := w.findDriver(replicaID)
 	if l, lends := d.(*lender); lends && as.GetShareId() == shareID {
 		return l.grant(peerHostID)
@@ -290,28 +301,29 @@ func (w *workers) authorize(peerHostID, shareID, replicaID string) (stream.Grant
 	return stream.Grant{}, fmt.Errorf("share %s, replica %s: %w", shareID, replicaID, errNotHere)
 }
 
-// report returns the current report of a replica's worker. It returns nil if no worker runs, or if the
+// Report returns the current report of a replica's worker. It returns nil if no worker runs, or if the
 // worker has not inspected the replica yet.
-func (w *workers) report(replicaID string) *tarnv1.ReplicaReport {
+func (w *workers) Report(replicaID string) *tarnv1.ReplicaReport {
 	if _, d := w.findDriver(replicaID); d != nil {
 		return d.Report()
 	}
 	return nil
 }
 
-// worker returns the running worker of a replica, or nil.
-func (w *workers) worker(replicaID string) *replicate.Worker {
-	_, worker := w.find(replicaID)
+// Worker returns the running worker of a replica, or nil.
+func (w *workers) Worker(replicaID string) *replicate.Worker {
+	_, worker := w.Find(replicaID)
 	return worker
 }
 
-// assignment returns the assignment of a replica, or nil if it is not assigned here.
-func (w *workers) assignment(replicaID string) *tarnv1.Assignment {
-	as, _ := w.find(replicaID)
+// Assignment returns the assignment of a replica, or nil if it is not assigned here.
+func (w *workers) Assignment(replicaID string) *tarnv1.Assignment {
+	as, _ := w.Find(replicaID)
 	return as
 }
 
-func (w *workers) find(replicaID string) (*tarnv1.Assignment, *replicate.Worker) {
+// Find returns the assignment of a replica and its running worker. Either may be nil.
+func (w *workers) Find(replicaID string) (*tarnv1.Assignment, *replicate.Worker) {
 	as, d := w.findDriver(replicaID)
 	if d == nil {
 		return as, nil
@@ -331,8 +343,8 @@ func (w *workers) findDriver(replicaID string) (*tarnv1.Assignment, driver) {
 	return u.assignment, u.driver
 }
 
-// assignments returns the current assignments of all replicas.
-func (w *workers) assignments() []*tarnv1.Assignment {
+// Assignments returns the current assignments of all replicas.
+func (w *workers) Assignments() []*tarnv1.Assignment {
 	var all []*tarnv1.Assignment
 	for _, u := range w.all() {
 		all = append(all, u.current())
@@ -340,37 +352,24 @@ func (w *workers) assignments() []*tarnv1.Assignment {
 	return all
 }
 
-// mountedAt returns the assignment of the replica at a mountpoint, or nil. The last path element is
+// MountedAt returns the assignment of the replica at a mountpoint, or nil. The last path element is
 // usually the replica's id; otherwise it searches the workers' reports.
-func (w *workers) mountedAt(mountpoint string) *tarnv1.Assignment {
-	if as := w.assignment(filepath.Base(mountpoint)); as != nil {
+func (w *workers) MountedAt(mountpoint string) *tarnv1.Assignment {
+	if as := w.Assignment(filepath.Base(mountpoint)); as != nil {
 		return as
 	}
-	for _, as := range w.assignments() {
-		if w.report(as.GetReplicaId()).GetMountpoint() == mountpoint {
+	for _, as := range w.Assignments() {
+		if w.Report(as.GetReplicaId()).GetMountpoint() == mountpoint {
 			return as
 		}
 	}
 	return nil
 }
 
-// exporting reports whether any share is exported through the host's main NFS server.
-func (w *workers) exporting() bool {
-	return slices.ContainsFunc(w.assignments(), func(as *tarnv1.Assignment) bool {
-		return w.exportedByHost(w.report(as.GetReplicaId()))
-	})
-}
-
-// exportedByHost reports whether the host's main NFS server exports the replica. A replica in a share
-// network is exported by its share server instead, and that of a writable share by its engine.
-func (w *workers) exportedByHost(r *tarnv1.ReplicaReport) bool {
-	return len(r.GetExports()) > 0 && r.GetMirror() == nil && w.assignment(r.GetReplicaId()).GetExports().GetShareServer() == nil
-}
-
 // Datasets implements pools.Replicas.
 func (w *workers) Datasets() map[string]bool {
 	names := map[string]bool{}
-	for _, as := range w.assignments() {
+	for _, as := range w.Assignments() {
 		names[w.cfg.BelowBase(as)] = true
 	}
 	return names
@@ -379,7 +378,7 @@ func (w *workers) Datasets() map[string]bool {
 // Tended implements pools.Replicas.
 func (w *workers) Tended(dataset string) bool {
 	pool, _, _ := strings.Cut(dataset, "/")
-	as := w.assignment(path.Base(dataset))
+	as := w.Assignment(path.Base(dataset))
 	return as != nil && w.cfg.BelowBase(as) == dataset || w.isLeaving(path.Base(dataset), pool)
 }
 

@@ -15,16 +15,16 @@ import (
 // fakeFactory makes no worker.
 type fakeFactory struct{ made, over func(*tarnv1.Assignment) }
 
-func (f fakeFactory) make(a *tarnv1.Assignment) (driver, error) {
+func (f fakeFactory) Make(a *tarnv1.Assignment) (driver, error) {
 	f.made(a)
 	return nil, errors.New("no worker")
 }
 
-func (f fakeFactory) refused(*tarnv1.Assignment, error) {}
+func (f fakeFactory) Refused(*tarnv1.Assignment, error) {}
 
-func (f fakeFactory) failed() {}
+func (f fakeFactory) Failed() {}
 
-func (f fakeFactory) left(a *tarnv1.Assignment) { f.over(a) }
+func (f fakeFactory) Left(a *tarnv1.Assignment) { f.over(a) }
 
 // A worker that is slow to stop holds up neither the assignments of others nor those that
 // come later; what follows it on its replica begins when it has ended.
@@ -33,8 +33,7 @@ func TestAssignmentsDoNotWaitForWorkers(t *testing.T) {
 		var mu sync.Mutex // of made and left
 		var made, left []string
 		release := make(chan struct{})
-		w := newWorkers(Config{Logger: slog.New(slog.DiscardHandler)})
-		w.factory = fakeFactory{
+		f := fakeFactory{
 			made: func(a *tarnv1.Assignment) {
 				mu.Lock()
 				made = append(made, a.GetReplicaId()+" on "+a.GetPool())
@@ -49,6 +48,7 @@ func TestAssignmentsDoNotWaitForWorkers(t *testing.T) {
 				left = append(left, a.GetReplicaId()+" on "+a.GetPool())
 			},
 		}
+		w := newSupervisor(newWorkers(Config{Logger: slog.New(slog.DiscardHandler)}), f, func() {}, func() {})
 		apply := func(assignments ...*tarnv1.Assignment) { w.apply(assigned.Change{Whole: true, After: assignments}) }
 		w.begin(t.Context())
 		apply(&tarnv1.Assignment{ReplicaId: "one", Pool: "slow"})

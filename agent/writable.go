@@ -29,8 +29,8 @@ type mirrors struct {
 	Run func(context.Context) error
 }
 
-func newMirrors(cfg Config, storage *hostStorage, peers *peers) (*mirrors, error) {
-	m := &mirrors{cfg: cfg, storage: storage, relay: peers.relay, Run: func(context.Context) error { return nil }}
+func newMirrors(cfg Config, storage *hostStorage, relay *mirror.Relay) (*mirrors, error) {
+	m := &mirrors{cfg: cfg, storage: storage, relay: relay, Run: func(context.Context) error { return nil }}
 	switch {
 	case cfg.Writable.Engine == "":
 	case cfg.Helper.Socket != "":
@@ -51,7 +51,7 @@ func (m *mirrors) feature(ctx context.Context) string {
 	if m.engine == nil {
 		return hostparts.ErrNoEngine.Error()
 	}
-	if able := m.storage.able.Load(); able != nil && able.Engine == "zfs-fuse" {
+	if able := m.storage.lastKnown(); able != nil && able.Engine == "zfs-fuse" {
 		return "needs extended attributes, which zfs-fuse lacks: use OpenZFS"
 	}
 	if err := m.engine.Check(ctx); err != nil {
@@ -62,7 +62,7 @@ func (m *mirrors) feature(ctx context.Context) string {
 
 // newReplica returns the driver of a writable share's replica, whose dataset's worker has the
 // configuration dataset.
-func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l *hostLease, clients *connections) (*mirror.Replica, error) {
+func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, end leaseEnd, clients *connections) (*mirror.Replica, error) {
 	switch {
 	case m.engine == nil:
 		return nil, fmt.Errorf("the share is writable, which %w", hostparts.ErrNoEngine)
@@ -75,7 +75,7 @@ func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l 
 	host, _ := m.storage.Storage.(*zfs.Host)
 	return mirror.NewReplica(mirror.Config{
 		Dataset: dataset, ZFS: host, Engine: m.engine, Relay: m.relay, Every: min(time.Second, m.cfg.Lease.Renew/2),
-		LeaseEnd:      func() (time.Duration, bool) { return l.end(as.GetReplicaId()) },
+		LeaseEnd:      func() (time.Duration, bool) { return end(as.GetReplicaId()) },
 		FormerClients: func() []string { return clients.of(as.GetShareId()) },
 		NoteClients:   func(all []string) { clients.note(&tarnv1.Connections{ShareId: as.GetShareId(), Clients: all}) },
 	})

@@ -1,0 +1,288 @@
+package agent
+
+import (
+	"context"
+
+	"tarn/agent/offsite"
+	"tarn/agent/stream"
+	"tarn/internal/loop"
+	"tarn/metrics"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// assemble is the diagram of the daemon. Each part uses only parts above it; signals and poolLost lead downwards.
+func (a *Agent) assemble() (err error) {
+	// The replicas of this host, and their state.
+	a.workers = newWorkers(a.cfg)
+	a.nfs = newNFSServer(a.cfg, a.workers, a.wake.report)
+	a.reports = newReports(a.nfs.report, a.wake.report)
+	if a.places, err = openPlaces(a.cfg, a.storage.Storage, a.workers); err != nil {
+		return err
+	}
+
+	// The rights to destroy and to write.
+	if a.offsite, err = newOffsiteHost(a.cfg, a.peers, a.workers); err != nil {
+		return err
+	}
+	var former []*tarnv1.Assignment
+	a.saved, former = openSavedAssignments(a.cfg, a.workers, a.reports.resend)
+	if a.lease, err = a.newLease(former); err != nil {
+		return err
+	}
+
+	// The clients.
+	if a.exports, err = newExporter(a.cfg, a.lease.mayServe); err != nil {
+		return err
+	}
+	if a.mirrors, err = newMirrors(a.cfg, a.storage, a.peers.relay); err != nil {
+		return err
+	}
+
+	// The work on whole pools and trees.
+	a.board = stream.NewBoard()
+	if a.pools, err = a.newPools(); err != nil {
+		return err
+	}
+	a.trees = a.newSurveys()
+
+	// The other hosts.
+	a.feed, err = stream.NewFeed(stream.FeedConfig{Client: a.peers.client, Pledge: a.lease.Pledge, Logger: a.cfg.Logger})
+	if err != nil {
+		return err
+	}
+	if a.streams, err = a.newStreams(); err != nil {
+		return err
+	}
+	if a.ring, err = a.newRing(); err != nil {
+		return err
+	}
+	a.turns = &offsite.Turns{Dir: a.cfg.PaceDir(), Size: a.workers.groupSize, Assigned: a.workers.Assignments}
+	a.ports = &nfsPorts{dial: a.cfg.Dial, assignments: a.workers.Assignments}
+
+	// A worker for each replica.
+	f, err := a.newFactory()
+	if err != nil {
+		return err
+	}
+	a.supervisor = newSupervisor(a.workers, f, a.wake.assigned, a.wake.sweep.Send)
+
+	// The control plane: assignments come in, and reports go out.
+	if a.renewer, err = a.peers.newRenewer(a.cfg, a.lease.noteEndedRenewal); err != nil {
+		return err
+	}
+	a.registration = a.newRegistration()
+	a.follower = a.newFollower()
+	a.reporter = a.newReporter()
+	metrics.RegisterLocal(a.registry, a.local)
+	return nil
+}
+
+// signals wake the loops of the daemon, so that the sender need not know them.
+type signals struct {
+	report   loop.Signal
+	register loop.Signal
+	sweep    loop.Signal // for orphans
+	survey   loop.Signal // of trees
+	names    loop.Signal // of shares, for `tarn mark`
+}
+
+func newSignals() signals {
+	return signals{
+		report:   loop.NewSignal(),
+		register: loop.NewSignal(),
+		sweep:    loop.NewSignal(),
+		survey:   loop.NewSignal(),
+		names:    loop.NewSignal(),
+	}
+}
+
+// assigned wakes the loops that depend on the assignments.
+func (s signals) assigned() {
+	s.survey.Send()
+	s.names.Send()
+	s.sweep.Send()
+}
+
+// poolsMoved wakes the loops that depend on which pools are usable.
+func (s signals) poolsMoved() {
+	s.sweep.Send()
+	s.report.Send()
+	s.register.Send()
+}
+
+// poolLost lets the running lease ask the pools, which are made after it: they leave only leased datasets mounted.
+func (a *Agent) poolLost(name string) bool { return a.pools.lost(name) }
+
+func (a *Agent) newLease(former []*tarnv1.Assignment) (*hostLease, error) {
+	return newHostLease(leaseConfig{
+		Host:       a.cfg,
+		HostID:     a.control.host,
+		SessionID:  a.control.session,
+		Renewer:    a.control,
+		Registered: a.control.isRegistered,
+		Replicas:   a.workers,
+		Former:     former,
+		PoolLost:   a.poolLost,
+		Superseded: a.clones.superseded(),
+		Supersede:  a.clones.supersede,
+		Resend:     a.reports.resend,
+		Changed:    a.wake.report.Send,
+		Beat:       a.liveness.beat,
+		Counters:   a.counters,
+	})
+}
+
+func (a *Agent) newPools() (*hostPools, error) {
+	return newHostPools(poolsConfig{
+		host:      a.cfg,
+		storage:   a.storage,
+		places:    a.places,
+		board:     a.board,
+		replicas:  a.workers,
+		exports:   a.exports,
+		unexports: a.mirrors.stopping(a.exports),
+		leased:    a.lease.covers,
+		sweep:     a.wake.sweep,
+		report:    a.wake.report.Send,
+		moved:     a.wake.poolsMoved,
+		counters:  a.counters,
+	})
+}
+
+func (a *Agent) newSurveys() *trees {
+	return newTrees(treesConfig{
+		Host:     a.cfg,
+		Storage:  a.storage.Storage,
+		Replicas: a.workers,
+		Places:   a.places,
+		PoolOf:   a.pools.inventoryOf,
+		Wake:     a.wake.survey,
+	})
+}
+
+func (a *Agent) newStreams() (*streams, error) {
+	return newStreams(streamsConfig{
+		cfg:       a.cfg,
+		peers:     a.peers,
+		client:    a.peers.client,
+		relay:     a.peers.relay,
+		storage:   a.storage,
+		board:     a.board,
+		tickets:   a.lease.Tickets(),
+		authorize: a.lease.Authorize,
+		listed:    a.pools.listed,
+		callers:   a.workers.callers,
+		live:      a.liveness,
+		counters:  a.counters,
+	})
+}
+
+func (a *Agent) newRing() (*ringPart, error) {
+	return newRing(ringConfig{
+		Host:         a.cfg,
+		HostID:       a.control.host,
+		Cluster:      a.peers.cluster(),
+		Revoked:      a.peers.Check,
+		Learn:        a.control.learn,
+		Capabilities: func(ctx context.Context) map[string]string { return a.storage.features(ctx, a.cfg) },
+		Report:       a.wake.report.Send,
+		Registry:     a.registry,
+		Counters:     a.counters,
+	})
+}
+
+func (a *Agent) newFactory() (*workerFactory, error) {
+	return newWorkerFactory(factoryConfig{
+		cfg:      a.cfg,
+		storage:  a.storage,
+		places:   a.places,
+		replicas: a.workers,
+		equip:    a.pools.equip,
+		lease:    a.lease,
+		exports:  a.exports,
+		clients:  &a.clients,
+		mirrors:  a.mirrors,
+
+		source:  a.peers.client,
+		server:  a.streams.server,
+		feed:    a.feed,
+		board:   a.board,
+		turns:   a.turns,
+		offsite: a.offsite,
+
+		reports:    a.reports,
+		addFailure: a.nfs.addFailure,
+		survey:     a.wake.survey,
+		counters:   a.counters,
+	})
+}
+
+func (a *Agent) newRegistration() *registration {
+	return &registration{
+		cfg:     a.cfg,
+		control: a.control,
+		storage: a.storage,
+		lease:   a.lease,
+		pools:   a.pools,
+		revoke:  a.peers.revoke,
+		again:   a.wake.register,
+		ring:    a.ring,
+		held:    a.held,
+		able:    a.counters.StorageCapability,
+		exports: exportFeatures(a.cfg.Export.Server),
+		server:  a.exports,
+		mirrors: a.mirrors,
+	}
+}
+
+func (a *Agent) newFollower() *follower {
+	return &follower{
+		control:         a.control,
+		times:           a.cfg.Lease,
+		certificateEnds: a.peers.certificateEnds,
+		registerHost:    a.registration.register,
+		registerAgain:   a.wake.register,
+		live:            a.liveness,
+		log:             a.cfg.Logger,
+
+		offsite:       a.offsite,
+		lease:         a.lease,
+		expectReports: a.reports.expect,
+		wantPurges:    a.pools.wantPurges,
+		workers:       a.supervisor,
+		saved:         a.saved,
+		countReplicas: a.held.assigned,
+	}
+}
+
+func (a *Agent) newReporter() *reporter {
+	return &reporter{
+		cfg:         a.cfg,
+		control:     a.control,
+		replicas:    a.workers,
+		lease:       a.lease,
+		pools:       a.pools,
+		peers:       a.peers,
+		ring:        a.ring,
+		inquiries:   newInquiries(a.newExaminer().answer, a.wake.report),
+		reports:     a.reports,
+		news:        a.wake.report,
+		live:        a.liveness,
+		clients:     &a.clients,
+		closedPorts: a.ports.closed,
+		offsite:     a.offsite,
+		saved:       a.saved,
+	}
+}
+
+func (a *Agent) newExaminer() *examiner {
+	return &examiner{
+		Host:              a.cfg,
+		Storage:           a.storage,
+		Replicas:          a.workers,
+		Places:            a.places,
+		PoolOf:            a.pools.inventoryOf,
+		PreviewTree:       a.trees.Preview,
+		UnboundContainers: containers{a.cfg, a.workers}.unbound,
+	}
+}
