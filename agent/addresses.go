@@ -10,6 +10,7 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -35,7 +36,7 @@ type leasedExports struct {
 	replicate.Exporter
 	slots              slots
 	order              *exportOrder
-	replicas           View
+	replicas           workers.View
 	leaseEnd           leaseEnd
 	clients            *connections
 	shareID, replicaID string

@@ -13,6 +13,7 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/agent/offsite"
 	"tarn/agent/stream"
+	"tarn/agent/workers"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
 )
@@ -34,10 +35,10 @@ type Agent struct {
 	control  *controlLink  // calls to the control plane
 	peers    *peers        // the host's certificate, and its connections to other agents
 
-	workers *workers    // the assignment and the worker of each replica
-	places  home.Places // root's record of the datasets in place
-	nfs     *nfsServer  // probes whether the NFS server responds
-	reports *reports    // the latest report of each replica
+	workers *workers.Set // the assignment and the worker of each replica
+	places  home.Places  // root's record of the datasets in place
+	nfs     *nfsServer   // probes whether the NFS server responds
+	reports *reports     // the latest report of each replica
 
 	offsite *offsiteHost      // delays orders that destroy data; nil unless the host is off-site
 	saved   *savedAssignments // the work with which the next agent begins
@@ -56,11 +57,11 @@ type Agent struct {
 	ring    *ringPart      // gossip membership; nil if gossip is off
 	ports   *nfsPorts      // tries the NFS ports of the hosts that could take over
 
-	supervisor   *supervisor       // starts and stops the workers
-	renewer      *identity.Renewer // renews the host's certificate; nil with an in-process control plane
-	registration *registration     // describes the host to the control plane
-	follower     *follower         // polls and applies the assignments
-	reporter     *reporter         // reports the host's state to the control plane
+	supervisor   *workers.Supervisor // starts and stops the workers
+	renewer      *identity.Renewer   // renews the host's certificate; nil with an in-process control plane
+	registration *registration       // describes the host to the control plane
+	follower     *follower           // polls and applies the assignments
+	reporter     *reporter           // reports the host's state to the control plane
 }
 
 // New applies the defaults to cfg, validates it, opens the storage and builds all components. It
@@ -141,7 +142,7 @@ func (a *Agent) Ready() error {
 	if a.offsite != nil { // its pools may be away
 		return contact
 	}
-	return errors.Join(a.pools.Err(a.workers.poolsOfLocalCopies()...), a.nfs.failure(), contact)
+	return errors.Join(a.pools.Err(a.workers.PoolsOfLocalCopies()...), a.nfs.failure(), contact)
 }
 
 // Close releases the storage of an Agent that will not Run.

@@ -5,6 +5,7 @@ import (
 
 	"tarn/agent/offsite"
 	"tarn/agent/stream"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -13,7 +14,7 @@ import (
 // assemble is the diagram of the daemon. Each part uses only parts above it; signals and poolLost lead downwards.
 func (a *Agent) assemble() (err error) {
 	// The replicas of this host, and their state.
-	a.workers = newWorkers(a.cfg)
+	a.workers = workers.NewSet(a.cfg)
 	a.nfs = newNFSServer(a.cfg, a.workers, a.wake.report)
 	a.reports = newReports(a.nfs.report, a.wake.report)
 	if a.places, err = openPlaces(a.cfg, a.storage.Storage, a.workers); err != nil {
@@ -56,7 +57,7 @@ func (a *Agent) assemble() (err error) {
 	if a.ring, err = a.newRing(); err != nil {
 		return err
 	}
-	a.turns = &offsite.Turns{Dir: a.cfg.PaceDir(), Size: a.workers.groupSize, Assigned: a.workers.Assignments}
+	a.turns = &offsite.Turns{Dir: a.cfg.PaceDir(), Size: a.workers.GroupSize, Assigned: a.workers.Assignments}
 	a.ports = &nfsPorts{dial: a.cfg.Dial, assignments: a.workers.Assignments}
 
 	// A worker for each replica.
@@ -64,7 +65,7 @@ func (a *Agent) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	a.supervisor = newSupervisor(a.workers, f, a.wake.assigned, a.wake.sweep.Send)
+	a.supervisor = workers.NewSupervisor(a.workers, f, a.wake.assigned, a.wake.sweep.Send)
 
 	// The control plane: assignments come in, and reports go out.
 	if a.renewer, err = a.peers.newRenewer(a.cfg, a.lease.noteEndedRenewal); err != nil {
@@ -171,7 +172,7 @@ func (a *Agent) newStreams() (*streams, error) {
 		tickets:   a.lease.Tickets(),
 		authorize: a.lease.Authorize,
 		listed:    a.pools.listed,
-		callers:   a.workers.callers,
+		callers:   a.workers.Callers,
 		live:      a.liveness,
 		counters:  a.counters,
 	})

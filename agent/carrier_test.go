@@ -10,6 +10,7 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/lease"
 	"tarn/agent/netns"
+	"tarn/agent/workers"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -80,7 +81,7 @@ func TestOwnerWithoutCarrierDoesNotServe(t *testing.T) {
 			t.Fatal(err)
 		}
 		keeper.Resume(lease.Right{Share: lease.Share{ReplicaID: "owner", Epoch: 1}, Standing: true})
-		l := &hostLease{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: newWorkers(Config{})}
+		l := &hostLease{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(Config{})}
 		l.carriers.find = frontIsUnplugged
 		if !l.serves("owner") {
 			t.Error("it does not serve although nothing is known")

@@ -22,6 +22,7 @@ import (
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
+	"tarn/agent/workers"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -41,7 +42,7 @@ type examiner struct {
 
 // examinedReplicas are the replicas about which the leader may ask.
 type examinedReplicas interface {
-	View
+	workers.View
 	Worker(replicaID string) *replicate.Worker
 	DatasetOf(replicaID string) string
 }
@@ -98,7 +99,7 @@ func (e *examiner) worker(replicaID string) (*replicate.Worker, error) {
 	if worker := e.Replicas.Worker(replicaID); worker != nil {
 		return worker, nil
 	}
-	return nil, fmt.Errorf("replica %s: %w", replicaID, errNotHere)
+	return nil, fmt.Errorf("replica %s: %w", replicaID, workers.ErrNotHere)
 }
 
 // listSnapshots reads each pool once. It leaves out the replicas of a pool that cannot be read.
@@ -160,7 +161,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	}
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
 	if _, ok := e.Host.Pool(pool); !ok {
-		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
+		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, workers.ErrNotHere)
 	}
 	if q.GetOffsite() {
 		obstacle, err := e.secretsIn(ctx, q)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/replicate"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -15,7 +16,7 @@ import (
 // exportOrder exports the datasets of a group from the inside out, and suspends them from the outside in. A client
 // that reaches a dataset while one inside it is not exported sees the directory beneath, and may write there.
 type exportOrder struct {
-	replicas View
+	replicas workers.View
 	exported sync.Map // the ids of the replicas whose exports are in force, and writable
 	early    sync.Map // the ids of those that were exported at their service address first
 	teams    sync.Map // a *replicate.Team for each group and pool

@@ -14,6 +14,7 @@ import (
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -24,7 +25,7 @@ import (
 type workerFactory struct {
 	factoryConfig
 	common replicate.Config // configuration shared by all workers
-	lent   lentStates
+	lent   workers.LentStates
 	order  exportOrder
 	// These limit how many endpoints are created, and how many replicas are deleted, at once.
 	slots, deletions slots
@@ -35,7 +36,7 @@ type factoryConfig struct {
 	cfg      Config
 	storage  *hostStorage
 	places   home.Places
-	replicas *workers
+	replicas *workers.Set
 	// equip adds the parts of a worker's pool, or says why that cannot be used.
 	equip   func(*replicate.Config) error
 	lease   *hostLease
@@ -87,7 +88,7 @@ func (f *workerFactory) commonConfig() replicate.Config {
 		Feed:   f.feed,
 		Board:  f.board,
 		Settle: f.server.Settle,
-		Lent:   f.lent.all,
+		Lent:   f.lent.All,
 
 		Targets:    hostparts.OpenTargets(f.cfg),
 		Users:      hostparts.NewUsers(f.cfg).Of,
@@ -95,9 +96,9 @@ func (f *workerFactory) commonConfig() replicate.Config {
 		Stopped:    f.lease.stopped,
 
 		Assigned:       f.replicas.DatasetOf,
-		AwaitParents:   f.replicas.awaitParents,
-		AwaitGroup:     f.replicas.awaitGroup,
-		MembersMounted: f.replicas.membersMounted,
+		AwaitParents:   f.replicas.AwaitParents,
+		AwaitGroup:     f.replicas.AwaitGroup,
+		MembersMounted: f.replicas.MembersMounted,
 		Pause:          f.pause,
 
 		Publish: f.publish,
@@ -129,15 +130,15 @@ func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error
 	return c, nil
 }
 
-// Make implements factory.
-func (f *workerFactory) Make(as *tarnv1.Assignment) (driver, error) {
+// Make implements workers.Factory.
+func (f *workerFactory) Make(as *tarnv1.Assignment) (workers.Driver, error) {
 	c, err := f.configOf(as)
 	if err != nil {
 		return nil, err
 	}
 	f.counters.Follow(as.GetShareId())
 	if as.GetOffsite().GetLentGuid() != 0 {
-		return f.lent.newLender(f.storage, f.board, f.reports.publish), nil
+		return f.lent.NewLender(f.storage, f.board, f.reports.publish), nil
 	}
 	c.Team = f.order.teamOf(as)
 	c.Pace = f.turns.Pace(as.GetPool())
@@ -151,7 +152,7 @@ func (f *workerFactory) Make(as *tarnv1.Assignment) (driver, error) {
 		return f.mirrors.newReplica(as, c, f.lease.End, f.clients)
 	}
 	worker, err := replicate.NewWorker(c)
-	return plain(worker), err
+	return workers.Plain(worker), err
 }
 
 func (f *workerFactory) pause(ctx context.Context, replicaID string) error {
@@ -189,7 +190,7 @@ func (f *workerFactory) publish(r *tarnv1.ReplicaReport) {
 	f.reports.publish(f.addFailure(r))
 }
 
-// Refused implements factory. It reports the replica with the error POOL_UNAVAILABLE.
+// Refused implements workers.Factory. It reports the replica with the error POOL_UNAVAILABLE.
 func (f *workerFactory) Refused(as *tarnv1.Assignment, err error) {
 	f.reports.publish(&tarnv1.ReplicaReport{
 		ReplicaId: as.GetReplicaId(), ShareId: as.GetShareId(), LagBytes: -1, DirtyBytes: -1,
@@ -197,10 +198,10 @@ func (f *workerFactory) Refused(as *tarnv1.Assignment, err error) {
 	})
 }
 
-// Failed implements factory.
+// Failed implements workers.Factory.
 func (f *workerFactory) Failed() { f.counters.WorkerRestarts.WithLabelValues("error").Inc() }
 
-// Left implements factory. It drops the replica's lease state, reports and metrics.
+// Left implements workers.Factory. It drops the replica's lease state, reports and metrics.
 func (f *workerFactory) Left(as *tarnv1.Assignment) {
 	f.lease.Forget(as.GetReplicaId())
 	f.order.forget(as.GetReplicaId())

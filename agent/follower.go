@@ -16,6 +16,7 @@ import (
 
 	"tarn/agent/assigned"
 	"tarn/agent/conf"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -51,7 +52,7 @@ type follower struct {
 	lease         *hostLease
 	expectReports func(assigned.Change)
 	wantPurges    func([]*tarnv1.PurgeOrder)
-	workers       *supervisor
+	workers       *workers.Supervisor
 	saved         *savedAssignments
 	countReplicas func(int)
 
@@ -135,10 +136,10 @@ func (f *follower) standDown(ctx context.Context) {
 		all[i].Suspended = true
 	}
 	f.assigned = assigned.Set{}
-	f.workers.apply(assigned.Change{After: all, Whole: true})
+	f.workers.Apply(assigned.Change{After: all, Whole: true})
 	f.live.rest(loopFollow)
 	if loop.Sleep(ctx, f.times.Duration) == nil {
-		f.workers.apply(assigned.Change{Whole: true})
+		f.workers.Apply(assigned.Change{Whole: true})
 		f.saved.SaveSoon()
 	}
 }
@@ -156,7 +157,7 @@ func (f *follower) resume(withRights []*tarnv1.Assignment) {
 	if all := slices.Collect(maps.Values(byID)); len(all) > 0 {
 		f.log.Warn("the control plane does not answer; this host goes on with its saved work", "replicas", len(all))
 		f.lease.follow(all)
-		f.workers.apply(assigned.Change{After: all, Whole: true})
+		f.workers.Apply(assigned.Change{After: all, Whole: true})
 		f.lease.SaveSoon()
 	}
 }
@@ -215,7 +216,7 @@ func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
 	f.lease.Assign(c)
 	f.expectReports(c)
 	f.wantPurges(purges)
-	f.workers.apply(c)
+	f.workers.Apply(c)
 	f.lease.SaveSoon()
 	f.saved.SaveSoon()
 	f.countReplicas(f.assigned.Len())

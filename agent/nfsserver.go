@@ -16,6 +16,7 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/export"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -24,7 +25,7 @@ import (
 // because a hung server's process still exists.
 type nfsServer struct {
 	ask      func(context.Context) error // probes the server; nil if no server is configured
-	replicas View
+	replicas workers.View
 	news     loop.Signal // triggers a report
 	log      *slog.Logger
 
@@ -40,7 +41,7 @@ const (
 	serverTries = 2
 )
 
-func newNFSServer(cfg Config, replicas View, news loop.Signal) *nfsServer {
+func newNFSServer(cfg Config, replicas workers.View, news loop.Signal) *nfsServer {
 	return &nfsServer{ask: newNFSProbe(cfg), replicas: replicas, news: news, log: cfg.Logger}
 }
 

@@ -1,13 +1,9 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -16,6 +12,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/offsite"
 	"tarn/agent/place"
+	"tarn/agent/workers"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -41,7 +38,7 @@ type offsiteHost struct {
 }
 
 // newOffsiteHost returns nil unless the host is off-site.
-func newOffsiteHost(cfg Config, peers *peers, replicas View) (*offsiteHost, error) {
+func newOffsiteHost(cfg Config, peers *peers, replicas workers.View) (*offsiteHost, error) {
 	if !cfg.Offsite.Enabled {
 		return nil, nil
 	}
@@ -90,51 +87,6 @@ func (o *offsiteHost) run(ctx context.Context) error {
 		}
 		return o.cfg.Tell(ctx, url, o.peers.cluster(), o.cfg.Name, began, ended)
 	})
-}
-
-// callers returns one peer for each host that recovers a share from this one.
-func (w *workers) callers() (all []*tarnv1.Peer) {
-	for _, as := range w.Assignments() {
-		all = append(all, as.GetPeers()...)
-	}
-	slices.SortFunc(all, func(a, b *tarnv1.Peer) int { return cmp.Compare(a.GetHostId(), b.GetHostId()) })
-	return slices.CompactFunc(all, func(a, b *tarnv1.Peer) bool { return a.GetHostId() == b.GetHostId() })
-}
-
-// awaitParents returns how long a replica has to wait for those of its group above it, when all are made at once: in a
-// recovery, in a clone, or on a pool that has lost them. Containers would otherwise take their names.
-func (w *workers) awaitParents(member *tarnv1.Assignment) time.Duration {
-	recovered := member.GetRecovering() || member.GetSource() != nil && member.GetSource().GetAddress() == ""
-	if !recovered && member.GetCloneSource() == nil && (!member.GetEstablished() || member.GetMemberName() == "") {
-		return 0
-	}
-	all := w.Assignments()
-	for _, as := range all {
-		if as.GetDataset() != "" && strings.HasPrefix(member.GetDataset(), as.GetDataset()+"/") && !w.Report(as.GetReplicaId()).GetReady() {
-			return time.Second + time.Duration(len(all))*5*time.Millisecond
-		}
-	}
-	return 0
-}
-
-// poolsOfLocalCopies returns the pools that have only local copies, and so may be away.
-func (w *workers) poolsOfLocalCopies() []string {
-	needed := map[string]bool{}
-	for _, as := range w.Assignments() {
-		needed[as.GetPool()] = needed[as.GetPool()] || !as.GetOffsite().GetLocal()
-	}
-	maps.DeleteFunc(needed, func(_ string, is bool) bool { return is })
-	return slices.Collect(maps.Keys(needed))
-}
-
-// groupSize counts the shares of a group that follow their owner on a pool.
-func (w *workers) groupSize(pool, groupID string) (n int) {
-	for _, as := range w.Assignments() {
-		if as.GetGroupId() == groupID && as.GetPool() == pool && as.GetRole() == tarnv1.Role_ROLE_SECONDARY {
-			n++
-		}
-	}
-	return n
 }
 
 // maxCopiesAnswer is the size up to which a list of copies fits into a report.

@@ -5,10 +5,11 @@ import (
 	"tarn/agent/home"
 	"tarn/agent/hostparts"
 	"tarn/agent/privsep"
+	"tarn/agent/workers"
 )
 
 // openPlaces returns the record of places: the helper's, or the agent's own.
-func openPlaces(cfg Config, storage conf.Storage, replicas View) (home.Places, error) {
+func openPlaces(cfg Config, storage conf.Storage, replicas workers.View) (home.Places, error) {
 	if cfg.Helper.Socket != "" {
 		return privsep.Client{Socket: cfg.Helper.Socket}, nil
 	}
@@ -22,12 +23,4 @@ func openPlaces(cfg Config, storage conf.Storage, replicas View) (home.Places, e
 		return dirs
 	}
 	return hostparts.OpenRecordOfPlaces(cfg, settings)
-}
-
-// DatasetOf returns the dataset of an assigned replica, or "".
-func (w *workers) DatasetOf(replicaID string) string {
-	if as := w.Assignment(replicaID); as != nil {
-		return w.cfg.Dataset(as)
-	}
-	return ""
 }

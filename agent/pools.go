@@ -19,6 +19,7 @@ import (
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -37,7 +38,7 @@ type hostPools struct {
 	properties  []*pools.Properties
 	board       *stream.Board // announces the newest snapshots to receivers
 	clocks      *retention.Clocks
-	workers     *workers
+	workers     *workers.Set
 	keys        poolKeys
 	moved       func() // a pool has come or gone
 }
@@ -48,7 +49,7 @@ type poolsConfig struct {
 	storage  *hostStorage
 	places   home.Places
 	board    *stream.Board
-	replicas *workers
+	replicas *workers.Set
 	exports  hostparts.Exporter
 	// unexports also stops the brick of a writable share.
 	unexports replicate.Exporter
@@ -101,7 +102,7 @@ func newOrphans(c poolsConfig, inventories map[string]*inventory.Pool) *pools.Or
 		Leased:   c.leased,
 		Wake:     c.sweep,
 		Told:     c.report,
-		Yield:    func(ctx context.Context) { c.replicas.awaitPromotions(ctx, sweepPatience) },
+		Yield:    func(ctx context.Context) { c.replicas.AwaitPromotions(ctx, sweepPatience) },
 		Log:      c.host.Logger,
 	}
 	if len(c.host.Interfaces) > 0 {
@@ -166,11 +167,11 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, places home.Places, po
 	}
 	p.properties = append(p.properties, &pools.Properties{
 		Inventory: seen, Set: storage.Set, Log: cfg.Logger,
-		Yield:   func(ctx context.Context) { p.workers.awaitPromotions(ctx, propertiesPatience) },
-		Workers: func() []*replicate.Worker { return p.workers.on(pool) },
+		Yield:   func(ctx context.Context) { p.workers.AwaitPromotions(ctx, propertiesPatience) },
+		Workers: func() []*replicate.Worker { return p.workers.OnPool(pool) },
 	})
 	p.rooms[pool] = &pools.Room{Inventory: seen, Freeing: storage.freeingFunc(pool), Log: cfg.Logger, Replicas: func() (list []pools.Shedder) {
-		for _, w := range p.workers.on(pool) {
+		for _, w := range p.workers.OnPool(pool) {
 			list = append(list, w)
 		}
 		return list

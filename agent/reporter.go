@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/hostparts"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
 	"tarn/internal/sysdisk"
@@ -25,7 +26,7 @@ const coalesce = 100 * time.Millisecond
 type reporter struct {
 	cfg         Config
 	control     *controlLink
-	replicas    View
+	replicas    workers.View
 	lease       interface{ Tell(*tarnv1.ReportRequest) }
 	pools       *hostPools
 	peers       *peers

@@ -123,7 +123,7 @@ func (a *Agent) work(ctx context.Context) error {
 	ctx, stop := a.untilCopied(ctx)
 	defer stop()
 	group, ctx := errgroup.WithContext(ctx)
-	a.supervisor.begin(ctx)
+	a.supervisor.Begin(ctx)
 	group.Go(func() error {
 		return loop.RunAll(ctx, a.lease.Run, a.saved.run, a.feed.Run, a.pools.Run, a.trees.run, a.offsite.run,
 			a.nfs.run, a.ports.run, a.renewAddresses, a.dismissClients, a.noteNames, a.serveLocalView)
@@ -136,7 +136,7 @@ func (a *Agent) work(ctx context.Context) error {
 	})
 	err := group.Wait()
 	// Wait for the workers only now, when the follower can no longer start new ones.
-	a.supervisor.wait()
+	a.supervisor.Wait()
 	return err
 }
 

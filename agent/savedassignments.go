@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/workers"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -31,7 +32,7 @@ const (
 // savedAssignments keeps assignmentsFile.
 type savedAssignments struct {
 	cfg       Config
-	replicas  View
+	replicas  workers.View
 	confirmed func(replicaID string)
 	changed   loop.Signal
 	sum       [sha256.Size]byte // of the file
@@ -40,7 +41,7 @@ type savedAssignments struct {
 
 // openSavedAssignments also returns the assignments that the previous agent has saved. confirmed is called with
 // each replica whose report no longer waits for the file.
-func openSavedAssignments(cfg Config, replicas View, confirmed func(replicaID string)) (*savedAssignments, []*tarnv1.Assignment) {
+func openSavedAssignments(cfg Config, replicas workers.View, confirmed func(replicaID string)) (*savedAssignments, []*tarnv1.Assignment) {
 	s := &savedAssignments{
 		cfg:       cfg,
 		replicas:  replicas,

@@ -20,6 +20,7 @@ import (
 	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
+	"tarn/agent/workers"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -33,7 +34,7 @@ type slowTree struct {
 	home.Places
 	*memzfs.Host
 	t        *testing.T
-	replicas *supervisor
+	replicas *workers.Supervisor
 	order    *exportOrder
 	all      []*tarnv1.Assignment
 	// each is the time of a mount or unmount, and the mount of the replica broken fails.
@@ -45,7 +46,7 @@ type slowTree struct {
 }
 
 func newSlowTree(t *testing.T, n int, each time.Duration, broken string) *slowTree {
-	set := newWorkers(Config{Base: "tarn", Logger: slog.New(slog.DiscardHandler)})
+	set := workers.NewSet(Config{Base: "tarn", Logger: slog.New(slog.DiscardHandler)})
 	s := &slowTree{t: t, Host: memzfs.New(1, "tank"), order: &exportOrder{replicas: set}, each: each, broken: broken}
 	for i := range n {
 		id, name := strconv.Itoa(i), "tank"+strings.Repeat("/d", i+1)
@@ -58,13 +59,13 @@ func newSlowTree(t *testing.T, n int, each time.Duration, broken string) *slowTr
 			Exports: &tarnv1.Exports{Member: i > 0, Fsid: id, Rules: []*tarnv1.ExportRule{{}}},
 		})
 	}
-	s.replicas = newSupervisor(set, s, func() {}, func() {})
-	s.replicas.begin(t.Context())
-	s.replicas.apply(assigned.Change{After: s.all})
+	s.replicas = workers.NewSupervisor(set, s, func() {}, func() {})
+	s.replicas.Begin(t.Context())
+	s.replicas.Apply(assigned.Change{After: s.all})
 	return s
 }
 
-func (s *slowTree) Make(as *tarnv1.Assignment) (driver, error) {
+func (s *slowTree) Make(as *tarnv1.Assignment) (workers.Driver, error) {
 	log, board, seen := slog.New(slog.DiscardHandler), stream.NewBoard(), inventory.New(s.Host, "tank/tarn")
 	rounds, _ := cadence.New(cadence.Config{Engine: s.Host, Inventory: seen, Board: board, Logger: log})
 	w, err := replicate.NewWorker(replicate.Config{
@@ -78,7 +79,7 @@ func (s *slowTree) Make(as *tarnv1.Assignment) (driver, error) {
 			}
 		},
 	})
-	return plain(w), err
+	return workers.Plain(w), err
 }
 
 func (s *slowTree) Refused(_ *tarnv1.Assignment, err error) { s.t.Error(err) }
@@ -165,7 +166,7 @@ func TestTreeStopsBeforeItsOneSnapshotCall(t *testing.T) {
 		for _, as := range s.all {
 			as = proto.CloneOf(as)
 			as.Role, as.OpId = tarnv1.Role_ROLE_FENCED, "op"
-			s.replicas.apply(assigned.Change{After: []*tarnv1.Assignment{as}})
+			s.replicas.Apply(assigned.Change{After: []*tarnv1.Assignment{as}})
 		}
 		s.expect(t, 10*time.Second, "unmount 3, unmount 2, unmount 1, unmount 0, 4 snapshots")
 		for _, as := range s.all {

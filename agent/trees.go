@@ -16,6 +16,7 @@ import (
 	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/agent/tree"
+	"tarn/agent/workers"
 	"tarn/internal/asof"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -54,7 +55,7 @@ type trees struct {
 
 // surveyedReplicas are the replicas with which the trees are compared. The worker of a group gets its survey.
 type surveyedReplicas interface {
-	View
+	workers.View
 	Worker(replicaID string) *replicate.Worker
 }
 
@@ -316,29 +317,4 @@ func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, err
 		return "dataset " + all[i].Name + " inherits the key of " + all[i].EncryptionRoot + ": give it and all others like it keys of their own first (zfs change-key -o keyformat=passphrase)", nil
 	}
 	return "", err
-}
-
-// membersMounted implements replicate.Config.MembersMounted. The replica that asks is mounted, and has yet to report that.
-func (w *workers) membersMounted(as *tarnv1.Assignment) bool {
-	return !slices.ContainsFunc(w.Assignments(), func(m *tarnv1.Assignment) bool {
-		fellow := m.GetGroupId() == as.GetGroupId() && m.GetPool() == as.GetPool() && m.GetReplicaId() != as.GetReplicaId()
-		return fellow && m.GetContainer() == "" && w.Report(m.GetReplicaId()).GetMountpoint() == ""
-	})
-}
-
-// awaitGroup implements replicate.Config.AwaitGroup. The programs that are bound to a group stop first. A container
-// has no mount that its members would keep busy, so it waits for them here.
-func (w *workers) awaitGroup(as *tarnv1.Assignment) error {
-	if root := w.Worker(as.GetGroupReplicaId()); root != nil && root.Bound() {
-		return fmt.Errorf("%w: it waits until the units that are bound to the group have stopped", home.ErrWaits)
-	}
-	if as.GetContainer() == "" {
-		return nil
-	}
-	for _, m := range w.Assignments() {
-		if m.GetGroupReplicaId() == as.GetReplicaId() && m.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.Report(m.GetReplicaId()).GetMountpoint() != "" {
-			return fmt.Errorf("%w: it waits until %s is unmounted", home.ErrWaits, m.GetDataset())
-		}
-	}
-	return nil
 }

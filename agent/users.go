@@ -6,13 +6,14 @@ import (
 	"strings"
 
 	"tarn/agent/hostparts"
+	"tarn/agent/workers"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // containers finds the containers that would keep a replica open after the programs that are bound to it have stopped.
 type containers struct {
 	cfg      Config
-	replicas View
+	replicas workers.View
 }
 
 // unbound names those of a replica, and of the members below it.

@@ -70,19 +70,3 @@ const (
 	sweepPatience      = 10 * time.Second
 	propertiesPatience = time.Minute
 )
-
-// awaitPromotions waits while clients wait for a tree that moves to or from this host.
-func (w *workers) awaitPromotions(ctx context.Context, patience time.Duration) {
-	moves := func(as *tarnv1.Assignment) bool {
-		if as.GetTree() == nil {
-			return false
-		}
-		worker := w.Worker(as.GetReplicaId())
-		return as.GetOpId() != "" || worker != nil && worker.Moves()
-	}
-	for begun := time.Now(); time.Since(begun) < patience && slices.ContainsFunc(w.Assignments(), moves); {
-		if loop.Sleep(ctx, time.Second) != nil {
-			return
-		}
-	}
-}

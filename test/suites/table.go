@@ -18,6 +18,9 @@ const (
 
 	// These packages compute on one goroutine, where the race detector costs ten times the time and finds nothing.
 	sequential = "./raftfsm ./controlplane/reconcile"
+	// The daemon of a storage host, and those of its parts that have tests of their own.
+	daemon           = "./agent ./agent/workers"
+	concurrentOfGate = daemon + " ./agent/lease ./agent/stream ./agent/mirror ./controlplane/consensus"
 	// These packages have property tests, or generators of their own.
 	seeded = sequential + " ./agent/export ./agent/lease ./agent/offsite ./agent/replicate ./agent/retention ./agent/stream " +
 		"./cmd/tarn/demo ./controlplane/api ./controlplane/assignment ./controlplane/consensus ./controlplane/gossip " +
@@ -28,7 +31,7 @@ const (
 var gate = suite{name: "gate", installs: []string{"test"}, steps: []step{
 	{name: "test", command: "make test", short: true},
 	{name: "generated", command: "make checkgenerate"},
-	{name: "race", packages: "./agent ./agent/lease ./agent/stream ./agent/mirror ./controlplane/consensus", short: true, race: true, flags: "-p 3"},
+	{name: "race", packages: concurrentOfGate, short: true, race: true, flags: "-p 3"},
 	{name: "conformance", packages: "./zfs", run: "TestConformance"},
 	{name: "exports", packages: "./agent/export"},
 	{name: "e2e", packages: "./test/e2e", run: e2eOfGate, env: e2e},

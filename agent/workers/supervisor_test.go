@@ -1,4 +1,4 @@
-package agent
+package workers
 
 import (
 	"errors"
@@ -9,13 +9,14 @@ import (
 	"testing/synctest"
 
 	"tarn/agent/assigned"
+	"tarn/agent/conf"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // fakeFactory makes no worker.
 type fakeFactory struct{ made, over func(*tarnv1.Assignment) }
 
-func (f fakeFactory) Make(a *tarnv1.Assignment) (driver, error) {
+func (f fakeFactory) Make(a *tarnv1.Assignment) (Driver, error) {
 	f.made(a)
 	return nil, errors.New("no worker")
 }
@@ -48,9 +49,9 @@ func TestAssignmentsDoNotWaitForWorkers(t *testing.T) {
 				left = append(left, a.GetReplicaId()+" on "+a.GetPool())
 			},
 		}
-		w := newSupervisor(newWorkers(Config{Logger: slog.New(slog.DiscardHandler)}), f, func() {}, func() {})
-		apply := func(assignments ...*tarnv1.Assignment) { w.apply(assigned.Change{Whole: true, After: assignments}) }
-		w.begin(t.Context())
+		w := NewSupervisor(NewSet(conf.Config{Logger: slog.New(slog.DiscardHandler)}), f, func() {}, func() {})
+		apply := func(assignments ...*tarnv1.Assignment) { w.Apply(assigned.Change{Whole: true, After: assignments}) }
+		w.Begin(t.Context())
 		apply(&tarnv1.Assignment{ReplicaId: "one", Pool: "slow"})
 		synctest.Wait()
 		heard := make(chan struct{})
@@ -81,6 +82,6 @@ func TestAssignmentsDoNotWaitForWorkers(t *testing.T) {
 			t.Errorf("left %v, want %v", left, want)
 		}
 		apply()
-		w.wait()
+		w.Wait()
 	})
 }

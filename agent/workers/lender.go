@@ -1,4 +1,4 @@
-package agent
+package workers
 
 import (
 	"cmp"
@@ -34,7 +34,7 @@ type lender struct {
 	board   *stream.Board
 	publish func(*tarnv1.ReplicaReport)
 	wake    loop.Signal
-	lent    *lentStates
+	lent    *LentStates
 
 	mu       sync.Mutex
 	assigned *tarnv1.Assignment
@@ -42,26 +42,26 @@ type lender struct {
 	report   *tarnv1.ReplicaReport
 }
 
-// lentStates has the last state that each lender is to send, by replica. Retention keeps those.
-type lentStates struct{ sync.Map }
+// LentStates has the last state that each lender is to send, by replica. Retention keeps those.
+type LentStates struct{ sync.Map }
 
-// all implements replicate.Config.Lent.
-func (l *lentStates) all() (states []zfs.GUID) {
+// All implements replicate.Config.Lent.
+func (l *LentStates) All() (states []zfs.GUID) {
 	for _, guid := range l.Range {
 		states = append(states, guid.(zfs.GUID)) //nolint:forcetypeassert // only Assign stores
 	}
 	return states
 }
 
-// newLender returns the driver of a replica with Offsite.lent_guid.
-func (l *lentStates) newLender(storage replicate.Engine, board *stream.Board, publish func(*tarnv1.ReplicaReport)) driver {
+// NewLender returns the driver of a replica with Offsite.lent_guid.
+func (l *LentStates) NewLender(storage replicate.Engine, board *stream.Board, publish func(*tarnv1.ReplicaReport)) Driver {
 	return &lender{storage: storage, board: board, publish: publish, wake: loop.NewSignal(), lent: l}
 }
 
-// Worker implements driver.
+// Worker implements Driver.
 func (l *lender) Worker() *replicate.Worker { return nil }
 
-// Assign implements driver.
+// Assign implements Driver.
 func (l *lender) Assign(a *tarnv1.Assignment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -70,7 +70,7 @@ func (l *lender) Assign(a *tarnv1.Assignment) {
 	l.wake.Send()
 }
 
-// Report implements driver.
+// Report implements Driver.
 func (l *lender) Report() *tarnv1.ReplicaReport {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -83,7 +83,7 @@ func (l *lender) current() (*tarnv1.Assignment, zfs.Dataset) {
 	return l.assigned, l.dataset
 }
 
-// Run implements driver.
+// Run implements Driver.
 func (l *lender) Run(ctx context.Context) error {
 	a, _ := l.current()
 	defer l.board.Withdraw(a.GetReplicaId())
