@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/cloneguard"
 	"tarn/agent/conf"
 	"tarn/agent/home"
 	"tarn/agent/hostparts"
@@ -28,12 +29,12 @@ type Agent struct {
 	registry *prometheus.Registry
 	counters *metrics.Agent
 	wake     signals
-	liveness *liveness     // tracks whether the main loops make progress
-	clones   *cloneGuard   // stops service when a clone of this machine acts as the host
-	held     *heldSettings // changes of the configuration that wait until the replicas have left
-	storage  *hostStorage  // the storage engine
-	control  *controlLink  // calls to the control plane
-	peers    *peers        // the host's certificate, and its connections to other agents
+	liveness *liveness         // tracks whether the main loops make progress
+	clones   *cloneguard.Guard // stops service when a clone of this machine acts as the host
+	held     *heldSettings     // changes of the configuration that wait until the replicas have left
+	storage  *hostStorage      // the storage engine
+	control  *controlLink      // calls to the control plane
+	peers    *peers            // the host's certificate, and its connections to other agents
 
 	workers *workers.Set // the assignment and the worker of each replica
 	places  home.Places  // root's record of the datasets in place
@@ -100,7 +101,7 @@ func (a *Agent) build(cfg Config) error {
 	for _, text := range identity.Loose(filepath.Join(cfg.PKIDir, identity.NodeKeyFile), cfg.Gossip.KeyFile) {
 		cfg.Logger.Warn("a secret can be read by others", "err", text)
 	}
-	if a.clones, err = openCloneGuard(cfg.DataDir, cfg.Machine, cfg.Logger); err != nil {
+	if a.clones, err = cloneguard.Open(cfg.DataDir, cfg.Machine, cfg.Logger); err != nil {
 		return err
 	}
 	if a.held, err = openHeld(&cfg, a.wake.register); err != nil {
@@ -132,8 +133,8 @@ func (a *Agent) Registry() *prometheus.Registry { return a.registry }
 // Ready returns nil if the agent has received assignments and can act on them: all pools are usable,
 // the NFS server and the control plane respond, and no clone has superseded this machine.
 func (a *Agent) Ready() error {
-	if a.clones.superseded() {
-		return fmt.Errorf("%w: %s", ErrAnotherLife, a.clones.remedy())
+	if a.clones.Superseded() {
+		return fmt.Errorf("%w: %s", ErrAnotherLife, a.clones.Remedy())
 	}
 	if a.workers.Revision() == 0 {
 		return errors.New("no assignments received from the control plane yet")

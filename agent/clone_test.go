@@ -2,9 +2,7 @@ package agent
 
 import (
 	"context"
-	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -97,7 +95,7 @@ func TestAgentStopsForItsOtherLife(t *testing.T) {
 	p.update(func() { p.latest = map[string]*tarnv1.ReplicaReport{} })
 	h.start()
 	p.await(t, replica, "writable after a reboot", (*tarnv1.ReplicaReport).GetWritable)
-	if exists(filepath.Join(h.cfg.DataDir, lifeFile)) {
+	if exists(filepath.Join(h.cfg.DataDir, "another_life")) {
 		t.Error("what an earlier life was told is still there")
 	}
 }
@@ -140,8 +138,8 @@ func TestTwoAgentsOfOneSession(t *testing.T) {
 	p.until(t, func() bool {
 		return slices.ContainsFunc(p.reports, (*tarnv1.ReportRequest).GetAnotherLife)
 	}, func() string { return "neither is told of the other" })
-	eventually(t, "one of them is over", func() bool { return first.clones.superseded() || second.clones.superseded() })
-	if first.clones.superseded() || !second.clones.superseded() {
+	eventually(t, "one of them is over", func() bool { return first.clones.Superseded() || second.clones.Superseded() })
+	if first.clones.Superseded() || !second.clones.Superseded() {
 		t.Fatal("the one that had been answered has stopped")
 	}
 	if second.lease.Count() != 0 {
@@ -151,42 +149,5 @@ func TestTwoAgentsOfOneSession(t *testing.T) {
 	p.until(t, func() bool { return p.granted >= from+5 }, func() string { return "the other does not go on" })
 	if first.lease.Count() != 1 || !exists(served) {
 		t.Errorf("%d rights, mounted %t", first.lease.Count(), exists(served))
-	}
-}
-
-func TestOnlyLife(t *testing.T) {
-	dir := t.TempDir()
-	open := func(machine string, over bool) *cloneGuard {
-		t.Helper()
-		o, err := openCloneGuard(dir, machine, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if o.superseded() != over {
-			t.Errorf("machine %q: over is %t", machine, o.superseded())
-		}
-		return o
-	}
-	o := open("a", false)
-	ctx, cancel := o.untilSuperseded(t.Context())
-	defer cancel()
-	if o.supersede(); ctx.Err() == nil || !o.superseded() {
-		t.Fatal(ctx.Err(), o.superseded())
-	}
-	ctx, cancel = o.untilSuperseded(t.Context())
-	defer cancel()
-	if ctx.Err() == nil {
-		t.Error("work goes on after the end")
-	}
-	open("a", true)
-	open("", true) // a machine that cannot say which boot it is in
-	open("b", false)
-	open("a", false) // it was forgotten
-	o = open("", false)
-	o.supersede()
-	open("a", true) // nobody knows of which boot this is
-	entries, err := os.ReadDir(dir)
-	if err != nil || len(entries) != 1 {
-		t.Error(entries, err)
 	}
 }

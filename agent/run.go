@@ -49,9 +49,9 @@ func (a *Agent) Run(ctx context.Context) error {
 // live runs the workers and serves other hosts until ctx ends. If a clone supersedes this machine, it
 // stops both and continues with runSuperseded.
 func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) error {
-	working, stop := a.clones.untilSuperseded(ctx)
+	working, stop := a.clones.UntilSuperseded(ctx)
 	defer stop()
-	if a.clones.superseded() {
+	if a.clones.Superseded() {
 		if err := loop.IgnoreCanceled(ctx, a.begin(ctx)); err != nil {
 			a.cfg.Logger.Error("the exports of an earlier run could not be resumed", "err", err)
 		}
@@ -66,7 +66,7 @@ func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) err
 		a.guard(lasting, services)
 		err = a.work(working)
 	}
-	if err != nil || !a.clones.superseded() {
+	if err != nil || !a.clones.Superseded() {
 		return err
 	}
 	hide()
@@ -145,7 +145,7 @@ func (a *Agent) work(ctx context.Context) error {
 // enforce the leases if the next agent failed to start.
 func (a *Agent) end(restart bool) error {
 	a.lease.Release()
-	restart = restart && a.lease.HasDeadman() && !a.clones.superseded()
+	restart = restart && a.lease.HasDeadman() && !a.clones.Superseded()
 	err := a.lease.Save(restart)
 	if !restart {
 		return errors.Join(err, a.retire())

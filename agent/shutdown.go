@@ -26,7 +26,7 @@ func (a *Agent) untilCopied(ctx context.Context) (working context.Context, stop 
 		select {
 		case <-working.Done():
 		case <-ctx.Done():
-			if _, leaves := a.departure(); !leaves && !a.clones.superseded() && !errors.Is(context.Cause(ctx), ErrRestart) {
+			if _, leaves := a.departure(); !leaves && !a.clones.Superseded() && !errors.Is(context.Cause(ctx), ErrRestart) {
 				a.finishCopies(working)
 			}
 			cancel(context.Cause(ctx))
