@@ -13,6 +13,7 @@ import (
 	"tarn/agent/home"
 	"tarn/agent/hostparts"
 	"tarn/agent/offsite"
+	"tarn/agent/ring"
 	"tarn/agent/stream"
 	"tarn/agent/workers"
 	"tarn/controlplane/identity"
@@ -55,7 +56,7 @@ type Agent struct {
 	feed    *stream.Feed   // listens for the new snapshots of other agents
 	streams *streams       // serves streams to other agents
 	turns   *offsite.Turns // paces the copies that follow in turns
-	ring    *ringPart      // gossip membership; nil if gossip is off
+	ring    *ring.Member   // gossip membership; nil if gossip is off
 	ports   *nfsPorts      // tries the NFS ports of the hosts that could take over
 
 	supervisor   *workers.Supervisor // starts and stops the workers

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tarn/agent/offsite"
+	"tarn/agent/ring"
 	"tarn/agent/stream"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
@@ -178,8 +179,8 @@ func (a *Agent) newStreams() (*streams, error) {
 	})
 }
 
-func (a *Agent) newRing() (*ringPart, error) {
-	return newRing(ringConfig{
+func (a *Agent) newRing() (*ring.Member, error) {
+	return ring.New(ring.Config{
 		Host:         a.cfg,
 		HostID:       a.control.host,
 		Cluster:      a.peers.cluster(),

@@ -15,7 +15,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -131,7 +130,7 @@ func TestRevokedPeersAreCutOff(t *testing.T) {
 }
 
 // TestRevokedServersAreNotCalled: neither an agent that has the data nor a control-plane
-// node, and no member of the ring is looked for or believed.
+// node.
 func TestRevokedServersAreNotCalled(t *testing.T) {
 	ca := testCA(t)
 	a := portPeers(t, ca)
@@ -149,21 +148,6 @@ func TestRevokedServersAreNotCalled(t *testing.T) {
 		if err := call(); err == nil {
 			t.Errorf("%s: called after it was revoked", role)
 		}
-	}
-	id := uuid.NewString()
-	part := &ringPart{revoked: a.Check}
-	part.roster.Store(newRegistered(&tarnv1.GossipRoster{Peers: []*tarnv1.GossipPeer{{Id: id, Role: "agent", Address: "10.0.0.1:7000"}}}))
-	m := gossip.Member{Name: id, Addr: "10.0.0.1:7000", Meta: gossip.Meta{Role: gossip.RoleAgent}}
-	if err := part.accept(m); err != nil || len(part.peers(nil)) != 1 {
-		t.Fatalf("a member: %v, looked for %v", err, part.peers(nil))
-	}
-	a.revoke(&tarnv1.Revocations{Ids: []string{id}, Digest: []byte("member")})
-	if err := part.accept(m); gossip.Reason(err) != "stranger" || len(part.peers(nil)) != 0 {
-		t.Errorf("a revoked member: %v, looked for %v", err, part.peers(nil))
-	}
-	part.roster.Store(nil)
-	if err := part.accept(m); gossip.Reason(err) != "stranger" {
-		t.Errorf("before the members are known again: %v", err)
 	}
 }
 

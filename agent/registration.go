@@ -3,10 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"hash/fnv"
 	"maps"
-	"slices"
 	"strconv"
 	"time"
 
@@ -17,6 +14,7 @@ import (
 	"tarn/agent/export"
 	"tarn/agent/hostparts"
 	"tarn/agent/pools"
+	"tarn/agent/ring"
 	"tarn/internal/config"
 	"tarn/internal/extraspec"
 	"tarn/internal/loop"
@@ -35,7 +33,7 @@ type registration struct {
 	pools    *hostPools
 	revoke   func(*tarnv1.Revocations)
 	again    loop.Signal // asks for a new registration
-	ring     *ringPart
+	ring     *ring.Member
 	held     *heldSettings
 	able     *prometheus.GaugeVec // metric of the storage's capabilities
 	exports  map[string]string    // capabilities of the NFS server at startup
@@ -57,7 +55,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	host := &tarnv1.Host{
 		Id: r.control.host, Name: r.cfg.Name, AvailabilityZone: r.cfg.AvailabilityZone, Address: r.cfg.Advertise,
 		Backend: r.cfg.Backend, Version: r.cfg.Version, FenceClass: r.lease.Class(), SessionId: r.control.session,
-		Capabilities: r.storage.features(ctx, r.cfg), GossipAddress: r.ring.address(ctx), Machine: r.cfg.Machine,
+		Capabilities: r.storage.features(ctx, r.cfg), GossipAddress: r.ring.Address(ctx), Machine: r.cfg.Machine,
 	}
 	if host.Offsite = r.cfg.Offsite.Enabled; host.GetOffsite() {
 		host.Address = ""
@@ -195,16 +193,6 @@ func (r *registration) networkFeatures(ctx context.Context) map[string]string {
 	return r.network
 }
 
-// capabilityHash returns a hash over all capabilities, so that gossip can signal a change.
-func capabilityHash(features map[string]string) uint64 {
-	hash := fnv.New64a()
-	for _, key := range slices.Sorted(maps.Keys(features)) {
-		// A hash.Hash never fails.
-		_, _ = fmt.Fprintf(hash, "%s=%s\n", key, features[key])
-	}
-	return hash.Sum64()
-}
-
 // Run registers the host again whenever its pools, storage, NFS server or interfaces may have changed,
 // until ctx ends.
 func (r *registration) Run(ctx context.Context) error {
@@ -252,7 +240,7 @@ func (r *registration) register(ctx context.Context, attempt func()) error {
 			r.control.noteRegistered(resp.GetHost().GetRevision())
 			r.revoke(resp.GetRevocations())
 			r.held.registered(resp.GetHost())
-			r.ring.announce(host.GetCapabilities())
+			r.ring.Announce(host.GetCapabilities())
 			r.cfg.Logger.Info("registered", "host", r.control.host, "session", r.control.session, "cluster", resp.GetClusterId())
 			return nil
 		}

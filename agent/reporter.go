@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/hostparts"
+	"tarn/agent/ring"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
@@ -30,7 +31,7 @@ type reporter struct {
 	lease       interface{ Tell(*tarnv1.ReportRequest) }
 	pools       *hostPools
 	peers       *peers
-	ring        *ringPart
+	ring        *ring.Member
 	inquiries   *inquiries
 	reports     *reports
 	news        loop.Signal
@@ -112,7 +113,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		req.HeldOrders, req.OverdueBackup = r.offsite.Report(), r.offsite.OverdueBackup()
 	}
 	r.pools.tell(req)
-	req.Gossip, req.RevocationsDigest = r.ring.state(), r.peers.Digest()
+	req.Gossip, req.RevocationsDigest = r.ring.State(), r.peers.Digest()
 	resp, err := call(ctx, r.control, "Report", hostparts.CallTimeout, r.control.Report, r.encodable(req))
 	if err != nil {
 		if _, unfit := proto.Marshal(req); unfit != nil {
@@ -127,7 +128,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		r.peers.revoke(resp.GetRevocations())
 		r.inquiries.sent(req.GetAnswers())
 		r.inquiries.ask(resp.GetInquiries())
-		r.ring.follow(resp.GetGossip())
+		r.ring.Follow(resp.GetGossip())
 		r.clients.note(resp.GetConnections()...)
 	}
 	return resp.GetWantFull(), err

@@ -68,7 +68,7 @@ var arrows = map[string][]string{
 		"agent/conf", "agent/hostparts", "agent/export", "agent/home", "agent/inventory", "agent/naming", "agent/offsite",
 		"agent/place", "zfs", "proto/tarn/v1",
 	},
-	"agent": {"agent/conf", "agent/hostparts", "agent/workers", "agent/cloneguard",
+	"agent": {"agent/conf", "agent/hostparts", "agent/workers", "agent/cloneguard", "agent/ring",
 		"agent/adoption", "agent/divergent", "agent/inventory", "agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/mirror", "agent/naming", "agent/netns", "agent/properties", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	// Parts of the daemon.
@@ -78,6 +78,9 @@ var arrows = map[string][]string{
 		"agent/stream", "zfs", "proto/tarn/v1",
 	},
 	"agent/cloneguard": {},
+	"agent/ring": {
+		"agent/conf", "agent/hostparts", "controlplane/gossip", "controlplane/identity", "metrics", "proto/tarn/v1",
+	},
 	// Below all four.
 	"agent/conf": {
 		"agent/cadence", "agent/endpoint", "agent/lease", "agent/pools", "agent/replicate", "agent/retention", "agent/stream",

@@ -1,15 +1,19 @@
-package agent
+package ring
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/conf"
 	"tarn/agent/hostparts"
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
@@ -21,9 +25,9 @@ import (
 // ringStart is how long a registration waits for the ring's address.
 const ringStart = 2 * time.Second
 
-// ringPart is this host's membership in the gossip ring. The ring's keys and the list of allowed
+// Member is this host's membership in the gossip ring. The ring's keys and the list of allowed
 // members come from the control plane, over mutual TLS.
-type ringPart struct {
+type Member struct {
 	file *gossip.KeyFile
 	ring *gossip.Ring
 	// revoked returns an error if the identity is revoked.
@@ -59,7 +63,7 @@ func newRegistered(said *tarnv1.GossipRoster) *registered {
 
 // accept implements gossip.Config.Accept. It rejects members that are revoked or do not match the
 // roster.
-func (p *ringPart) accept(m gossip.Member) error {
+func (p *Member) accept(m gossip.Member) error {
 	if err := p.revoked(m.Name); err != nil {
 		return fmt.Errorf("%w: %w", gossip.ErrStranger, err)
 	}
@@ -76,7 +80,7 @@ func (p *ringPart) accept(m gossip.Member) error {
 
 // peers returns the addresses to join: the configured ones, and those of the roster's reachable
 // members.
-func (p *ringPart) peers(configured []string) []string {
+func (p *Member) peers(configured []string) []string {
 	known := p.roster.Load()
 	if known == nil {
 		return configured
@@ -90,8 +94,8 @@ func (p *ringPart) peers(configured []string) []string {
 	return out
 }
 
-// state returns the gossip state for a report. It is empty if p is nil, as on a host without gossip.
-func (p *ringPart) state() *tarnv1.GossipState {
+// State returns the gossip state for a report. It is empty if p is nil, as on a host without gossip.
+func (p *Member) State() *tarnv1.GossipState {
 	if p == nil {
 		return &tarnv1.GossipState{}
 	}
@@ -104,7 +108,7 @@ func (p *ringPart) state() *tarnv1.GossipState {
 
 // applyOrders installs the roster and the keyring in orders, if present. changed reports whether the
 // keys may have changed.
-func (p *ringPart) applyOrders(orders *tarnv1.GossipOrders) (changed bool, err error) {
+func (p *Member) applyOrders(orders *tarnv1.GossipOrders) (changed bool, err error) {
 	if p == nil || orders == nil {
 		return false, nil
 	}
@@ -123,8 +127,8 @@ func (p *ringPart) applyOrders(orders *tarnv1.GossipOrders) (changed bool, err e
 	return taken || err != nil, err
 }
 
-// address returns this host's gossip address. It waits up to ringStart for the ring to start.
-func (p *ringPart) address(ctx context.Context) string {
+// Address returns this host's gossip address. It waits up to ringStart for the ring to start.
+func (p *Member) Address(ctx context.Context) string {
 	if p == nil {
 		return ""
 	}
@@ -138,9 +142,9 @@ func (p *ringPart) address(ctx context.Context) string {
 	return p.ring.Addr()
 }
 
-// ringConfig connects the ring to the rest of the agent.
-type ringConfig struct {
-	Host            Config
+// Config connects the ring to the rest of the agent.
+type Config struct {
+	Host            conf.Config
 	HostID, Cluster string
 	// Revoked returns an error for a revoked identity.
 	Revoked func(id string) error
@@ -154,10 +158,10 @@ type ringConfig struct {
 }
 
 // Run takes part in the ring until ctx ends.
-func (p *ringPart) Run(ctx context.Context) error { return loop.IgnoreCanceled(ctx, p.ring.Run(ctx)) }
+func (p *Member) Run(ctx context.Context) error { return loop.IgnoreCanceled(ctx, p.ring.Run(ctx)) }
 
-// newRing prepares the host's gossip membership. It returns nil if gossip is not configured.
-func newRing(c ringConfig) (*ringPart, error) {
+// New prepares the host's gossip membership. It returns nil if gossip is not configured.
+func New(c Config) (*Member, error) {
 	cfg := c.Host
 	if cfg.Gossip.Bind == "" {
 		return nil, nil
@@ -172,7 +176,7 @@ func newRing(c ringConfig) (*ringPart, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), hostparts.CallTimeout)
 	defer cancel()
-	p := &ringPart{
+	p := &Member{
 		file:    file,
 		revoked: c.Revoked,
 		learn:   c.Learn,
@@ -199,8 +203,8 @@ func newRing(c ringConfig) (*ringPart, error) {
 	return p, nil
 }
 
-// announce updates the capability hash in this host's gossip metadata after a registration.
-func (p *ringPart) announce(features map[string]string) {
+// Announce updates the capability hash in this host's gossip metadata after a registration.
+func (p *Member) Announce(features map[string]string) {
 	if p == nil {
 		return
 	}
@@ -214,7 +218,7 @@ func (p *ringPart) announce(features map[string]string) {
 
 // notify is called when members join, leave or change. It updates the client's list of control-plane
 // nodes, and the metrics.
-func (p *ringPart) notify([]gossip.Event) {
+func (p *Member) notify([]gossip.Event) {
 	p.learn(p.ring.ControlNodes())
 	seen := p.ring.Stats()
 	for state, count := range map[gossip.State]int{
@@ -224,8 +228,8 @@ func (p *ringPart) notify([]gossip.Event) {
 	}
 }
 
-// follow applies the gossip orders from the response to a report.
-func (p *ringPart) follow(orders *tarnv1.GossipOrders) {
+// Follow applies the gossip orders from the response to a report.
+func (p *Member) Follow(orders *tarnv1.GossipOrders) {
 	changed, err := p.applyOrders(orders)
 	if err != nil {
 		p.log.Error("newer keys of the gossip ring could not be taken", "err", err)
@@ -233,4 +237,14 @@ func (p *ringPart) follow(orders *tarnv1.GossipOrders) {
 	if changed {
 		p.news() // the key rotation waits for this host's confirmation
 	}
+}
+
+// capabilityHash returns a hash over all capabilities, so that gossip can signal a change.
+func capabilityHash(features map[string]string) uint64 {
+	hash := fnv.New64a()
+	for _, key := range slices.Sorted(maps.Keys(features)) {
+		// A hash.Hash never fails.
+		_, _ = fmt.Fprintf(hash, "%s=%s\n", key, features[key])
+	}
+	return hash.Sum64()
 }

@@ -1,4 +1,4 @@
-package agent
+package ring
 
 import (
 	"bytes"
@@ -11,16 +11,17 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/controlplane/gossip"
+	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-func newPart(t *testing.T, path string) *ringPart {
+func newPart(t *testing.T, path string) *Member {
 	t.Helper()
 	file, err := gossip.OpenKeyFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	part := &ringPart{file: file, revoked: func(string) error { return nil }}
+	part := &Member{file: file, revoked: func(string) error { return nil }}
 	part.ring, err = gossip.New(gossip.Config{
 		Bind: "127.0.0.1:0", Key: file.Keyring().Keys[0], Label: "test", Logger: slog.New(slog.DiscardHandler),
 		Meta: gossip.Meta{Role: gossip.RoleAgent, HostID: uuid.NewString(), Zone: "z"}, Accept: part.accept,
@@ -50,24 +51,24 @@ func TestRingFollowsTheControlPlane(t *testing.T) {
 		t.Fatal(err)
 	}
 	orders := &tarnv1.GossipOrders{
-		Keyring: begun.Offer(part.state()),
+		Keyring: begun.Offer(part.State()),
 		Roster: &tarnv1.GossipRoster{Digest: []byte("d"), Peers: []*tarnv1.GossipPeer{
 			{Id: "friend", Role: "agent", Address: friend.Addr}, {Id: "leader", Role: "control", Address: "10.0.0.9:0"},
 		}},
 	}
-	if orders.Keyring == nil || begun.Has(part.state()) {
+	if orders.Keyring == nil || begun.Has(part.State()) {
 		t.Fatal("the keys are not offered")
 	}
 	if changed, err := part.applyOrders(orders); err != nil || !changed {
 		t.Fatalf("obeyed: %v, %v", changed, err)
 	}
 	again := newPart(t, path)
-	for name, p := range map[string]*ringPart{"now": part, "after a restart": again} {
-		if state := p.state(); !begun.Has(state) || begun.Offer(state) != nil || state.GetError() != "" {
+	for name, p := range map[string]*Member{"now": part, "after a restart": again} {
+		if state := p.State(); !begun.Has(state) || begun.Offer(state) != nil || state.GetError() != "" {
 			t.Errorf("%s: %v", name, state)
 		}
 	}
-	if !bytes.Equal(part.state().GetRosterDigest(), []byte("d")) || again.state().GetRosterDigest() != nil {
+	if !bytes.Equal(part.State().GetRosterDigest(), []byte("d")) || again.State().GetRosterDigest() != nil {
 		t.Error("the roster is not told of as it is")
 	}
 	moved, stranger := friend, friend
@@ -100,14 +101,38 @@ func TestRingTellsWhyItHasOldKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	changed, err := part.applyOrders(&tarnv1.GossipOrders{Keyring: begun.Message()})
-	if err == nil || !changed || part.state().GetError() == "" || begun.Has(part.state()) {
-		t.Errorf("%v, %v, says %v", changed, err, part.state())
+	if err == nil || !changed || part.State().GetError() == "" || begun.Has(part.State()) {
+		t.Errorf("%v, %v, says %v", changed, err, part.State())
 	}
 	if _, err := part.applyOrders(&tarnv1.GossipOrders{Keyring: &tarnv1.GossipKeyring{Number: 5}}); !errors.Is(err, gossip.ErrKeyring) {
 		t.Errorf("no keys: %v", err)
 	}
-	var none *ringPart
-	if changed, err := none.applyOrders(&tarnv1.GossipOrders{Keyring: begun.Message()}); changed || err != nil || none.state().GetRunning() {
+	var none *Member
+	if changed, err := none.applyOrders(&tarnv1.GossipOrders{Keyring: begun.Message()}); changed || err != nil || none.State().GetRunning() {
 		t.Errorf("a host without a ring: %v, %v", changed, err)
+	}
+}
+
+func TestRevokedMemberIsNeitherLookedForNorBelieved(t *testing.T) {
+	revoked, err := identity.OpenRevocations(filepath.Join(t.TempDir(), "revoked"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := uuid.NewString()
+	part := &Member{revoked: revoked.Check}
+	part.roster.Store(newRegistered(&tarnv1.GossipRoster{Peers: []*tarnv1.GossipPeer{{Id: id, Role: "agent", Address: "10.0.0.1:7000"}}}))
+	m := gossip.Member{Name: id, Addr: "10.0.0.1:7000", Meta: gossip.Meta{Role: gossip.RoleAgent}}
+	if err := part.accept(m); err != nil || len(part.peers(nil)) != 1 {
+		t.Fatalf("a member: %v, looked for %v", err, part.peers(nil))
+	}
+	if _, err := revoked.Take([]string{id}, []byte("member")); err != nil {
+		t.Fatal(err)
+	}
+	if err := part.accept(m); gossip.Reason(err) != "stranger" || len(part.peers(nil)) != 0 {
+		t.Errorf("a revoked member: %v, looked for %v", err, part.peers(nil))
+	}
+	part.roster.Store(nil)
+	if err := part.accept(m); gossip.Reason(err) != "stranger" {
+		t.Errorf("before the members are known again: %v", err)
 	}
 }
