@@ -15,6 +15,7 @@ import (
 	"tarn/agent/offsite"
 	"tarn/agent/ring"
 	"tarn/agent/stream"
+	"tarn/agent/survey"
 	"tarn/agent/workers"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
@@ -51,7 +52,7 @@ type Agent struct {
 	mirrors *mirrors           // the engine and the relay of writable shares
 	board   *stream.Board      // announces the newest snapshots to receivers
 	pools   *hostPools         // pool health, free space, orphans and purges
-	trees   *trees             // surveys of the share groups that the host owns
+	trees   *survey.Trees      // surveys of the share groups that the host owns
 
 	feed    *stream.Feed   // listens for the new snapshots of other agents
 	streams *streams       // serves streams to other agents

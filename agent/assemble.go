@@ -6,6 +6,7 @@ import (
 	"tarn/agent/offsite"
 	"tarn/agent/ring"
 	"tarn/agent/stream"
+	"tarn/agent/survey"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -151,8 +152,8 @@ func (a *Agent) newPools() (*hostPools, error) {
 	})
 }
 
-func (a *Agent) newSurveys() *trees {
-	return newTrees(treesConfig{
+func (a *Agent) newSurveys() *survey.Trees {
+	return survey.New(survey.Config{
 		Host:     a.cfg,
 		Storage:  a.storage.Storage,
 		Replicas: a.workers,

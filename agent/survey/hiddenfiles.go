@@ -1,4 +1,4 @@
-package agent
+package survey
 
 import (
 	"context"
@@ -21,7 +21,7 @@ type hiddenSearch struct {
 }
 
 // hiddenFiles returns TreeSurvey.hidden_files. The last result stands if a search fails, and during a promotion.
-func (t *trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment, in tree.Input) string {
+func (t *Trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment, in tree.Input) string {
 	last, member := t.hidden[group.GetReplicaId()], t.mountedMember(in)
 	if member == "" || group.GetPreparingOpId() != "" || time.Since(last.at) < hiddenEvery {
 		return last.found
@@ -37,7 +37,7 @@ func (t *trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment, in tr
 }
 
 // mountedMember returns the replica of any mounted member, or "".
-func (t *trees) mountedMember(in tree.Input) string {
+func (t *Trees) mountedMember(in tree.Input) string {
 	for id := range in.Members {
 		if t.workers.Report(id).GetMountpoint() != "" {
 			return id

@@ -1,4 +1,4 @@
-package agent
+package survey
 
 import (
 	"cmp"
@@ -91,7 +91,7 @@ func findFile(top string) (found bool, err error) {
 }
 
 // addProperties gives the containers of a survey their replicated properties, as far as those fit.
-func (t *trees) addProperties(ctx context.Context, root string, survey *tarnv1.TreeSurvey) {
+func (t *Trees) addProperties(ctx context.Context, root string, survey *tarnv1.TreeSurvey) {
 	all, err := t.poolOf(root).Properties(ctx, propertiesEvery, root)
 	if slices.ContainsFunc(survey.GetContainers(), func(c *tarnv1.TreeContainer) bool { return all[path.Join(root, c.GetName())] == nil }) {
 		all, err = t.poolOf(root).Properties(ctx, inventory.Fresh, root)
@@ -116,7 +116,7 @@ func (t *trees) addProperties(ctx context.Context, root string, survey *tarnv1.T
 
 // furnish gives the placeholders in the copy of a group the mountpoints and properties of the owner's containers,
 // whenever those or the copies have changed.
-func (t *trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) (err error) {
+func (t *Trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) (err error) {
 	root, containers := cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree().GetContainers()
 	if root == "" || len(containers) == 0 {
 		return nil
@@ -147,7 +147,7 @@ func (t *trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*ta
 }
 
 // deferMounts has tarn, and not the boot, mount the excluded datasets that lie in members.
-func (t *trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset) (err error) {
+func (t *Trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset) (err error) {
 	for _, d := range excluded {
 		if d.CanMount == "on" && d.Mounted && d.Local(naming.MarkReplica) == "" && t.cfg.Storage == conf.StorageZFS && t.inMember(d, group) {
 			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, place.Defer, place.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
@@ -158,7 +158,7 @@ func (t *trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, exclu
 
 // spare keeps the volumes below members, and the excluded datasets that are mounted elsewhere, as they are when the
 // group leaves this host.
-func (t *trees) spare(ctx context.Context, group *tarnv1.Assignment, uncopied []zfs.Dataset) (err error) {
+func (t *Trees) spare(ctx context.Context, group *tarnv1.Assignment, uncopied []zfs.Dataset) (err error) {
 	for _, d := range uncopied { // parents first
 		if d.Local(zfs.PropSpared)+d.Local(naming.MarkPlace) == "" && t.cfg.Storage == conf.StorageZFS && !t.inMember(d, group) {
 			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, place.Spare, place.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
@@ -168,7 +168,7 @@ func (t *trees) spare(ctx context.Context, group *tarnv1.Assignment, uncopied []
 }
 
 // inMember reports whether a dataset lies in a member's, and is mounted there.
-func (t *trees) inMember(d zfs.Dataset, group *tarnv1.Assignment) bool {
+func (t *Trees) inMember(d zfs.Dataset, group *tarnv1.Assignment) bool {
 	return slices.ContainsFunc(t.workers.Assignments(), func(as *tarnv1.Assignment) bool {
 		if as.GetGroupId() != group.GetGroupId() || !strings.HasPrefix(d.Name, as.GetDataset()+"/") {
 			return false

@@ -1,4 +1,4 @@
-package agent
+package survey
 
 import (
 	"cmp"
@@ -13,7 +13,6 @@ import (
 	"tarn/agent/conf"
 	"tarn/agent/home"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/agent/tree"
 	"tarn/agent/workers"
@@ -35,11 +34,11 @@ const (
 	lostAfter = 15 * time.Second
 )
 
-// trees surveys the trees of the share groups that this host owns.
-type trees struct {
-	cfg     Config
+// Trees surveys the trees of the share groups that this host owns.
+type Trees struct {
+	cfg     conf.Config
 	storage conf.Storage
-	workers surveyedReplicas
+	workers Replicas
 	places  home.Places
 	poolOf  func(dataset string) *inventory.Pool
 	wake    loop.Signal
@@ -53,26 +52,26 @@ type trees struct {
 	recovering map[string]bool
 }
 
-// surveyedReplicas are the replicas with which the trees are compared. The worker of a group gets its survey.
-type surveyedReplicas interface {
+// Replicas are the replicas with which the trees are compared. The worker of a group gets its survey.
+type Replicas interface {
 	workers.View
 	Worker(replicaID string) *replicate.Worker
 }
 
-// treesConfig connects the surveys to the rest of the agent.
-type treesConfig struct {
-	Host     Config
+// Config connects the surveys to the rest of the agent.
+type Config struct {
+	Host     conf.Config
 	Storage  conf.Storage
-	Replicas surveyedReplicas
+	Replicas Replicas
 	Places   home.Places
 	PoolOf   func(dataset string) *inventory.Pool
 	// Wake says that the assignments, or the report of a group's share, have changed.
 	Wake loop.Signal
 }
 
-// newTrees starts nothing.
-func newTrees(c treesConfig) *trees {
-	return &trees{
+// New starts nothing.
+func New(c Config) *Trees {
+	return &Trees{
 		cfg:        c.Host,
 		storage:    c.Storage,
 		workers:    c.Replicas,
@@ -89,7 +88,7 @@ func newTrees(c treesConfig) *trees {
 }
 
 // Preview surveys a tree that is no group yet. It may be called during Run.
-func (t *trees) Preview(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error) {
+func (t *Trees) Preview(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error) {
 	in := t.input(root, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
 	in.Backup = q.GetBackup()
 	in.PoolKey = q.GetPoolKey()
@@ -104,8 +103,8 @@ type lastSurvey struct {
 	due   time.Time
 }
 
-// run surveys until ctx ends.
-func (t *trees) run(ctx context.Context) error {
+// Run surveys until ctx ends.
+func (t *Trees) Run(ctx context.Context) error {
 	for ticker := time.Tick(surveyEvery / 2); ; {
 		select {
 		case <-ctx.Done():
@@ -130,7 +129,7 @@ func (t *trees) run(ctx context.Context) error {
 }
 
 // visit surveys the tree of a group if that is due, and the group is served here or has just stopped.
-func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
+func (t *Trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
 	id := group.GetReplicaId()
 	worker, report := t.workers.Worker(id), t.workers.Report(id)
 	// A recovery may end before the placeholders were furnished, and the first survey would then report them bare.
@@ -177,7 +176,7 @@ func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 }
 
 // tellUncopied gives the worker of a group's copy the stays of the members whose first transfer to its pool has not ended.
-func (t *trees) tellUncopied(group *tarnv1.Assignment, all []*tarnv1.Assignment) {
+func (t *Trees) tellUncopied(group *tarnv1.Assignment, all []*tarnv1.Assignment) {
 	if group.GetShareId() != group.GetGroupId() || group.GetRole() != tarnv1.Role_ROLE_SECONDARY {
 		return
 	}
@@ -195,7 +194,7 @@ func (t *trees) tellUncopied(group *tarnv1.Assignment, all []*tarnv1.Assignment)
 }
 
 // inputOf returns the input for a survey of a group, and a text that changes with its members.
-func (t *trees) inputOf(group *tarnv1.Assignment, all []*tarnv1.Assignment) (tree.Input, string) {
+func (t *Trees) inputOf(group *tarnv1.Assignment, all []*tarnv1.Assignment) (tree.Input, string) {
 	in := t.input(cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree())
 	in.Backup, in.PoolKey = inventory.AssignedKind(group) != "", group.GetPoolKey()
 	var state []string
@@ -210,7 +209,7 @@ func (t *trees) inputOf(group *tarnv1.Assignment, all []*tarnv1.Assignment) (tre
 }
 
 // lookBack surveys the tree of a former owner once. A dataset in it that is no member has data that no replica has.
-func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
+func (t *Trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
 	id, worker := group.GetReplicaId(), t.workers.Worker(group.GetReplicaId())
 	if worker == nil || group.GetRole() != tarnv1.Role_ROLE_SECONDARY || tree.Arrival(group) == nil {
 		return nil
@@ -232,7 +231,7 @@ func (t *trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*t
 }
 
 // isLost reports whether both the surveys and its worker have missed the dataset of a member for long enough.
-func (t *trees) isLost(replicaID string) bool {
+func (t *Trees) isLost(replicaID string) bool {
 	since, missing := t.missing[replicaID]
 	code := t.workers.Report(replicaID).GetError().GetCode()
 	return missing && time.Since(since) >= lostAfter && slices.Contains([]tarnv1.ReplicaErrorCode{
@@ -242,7 +241,7 @@ func (t *trees) isLost(replicaID string) bool {
 }
 
 // follow records which members are missing, and makes the workers of those and of renamed ones look again.
-func (t *trees) follow(in tree.Input, survey *tarnv1.TreeSurvey, unseen []string) {
+func (t *Trees) follow(in tree.Input, survey *tarnv1.TreeSurvey, unseen []string) {
 	for id, m := range in.Members {
 		_, missing := slices.BinarySearch(unseen, id)
 		if !missing {
@@ -257,7 +256,7 @@ func (t *trees) follow(in tree.Input, survey *tarnv1.TreeSurvey, unseen []string
 	}
 }
 
-func (t *trees) input(root string, settings *tarnv1.Tree) tree.Input {
+func (t *Trees) input(root string, settings *tarnv1.Tree) tree.Input {
 	pool, _, _ := strings.Cut(root, "/")
 	return tree.Input{
 		Root: root, Base: t.cfg.Root(pool), Tree: settings, Members: map[string]tree.Member{},
@@ -266,7 +265,7 @@ func (t *trees) input(root string, settings *tarnv1.Tree) tree.Input {
 }
 
 // survey compares a tree with its members. A routine survey shares a view that may be some seconds old.
-func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (*tarnv1.TreeSurvey, []string, error) {
+func (t *Trees) survey(ctx context.Context, in tree.Input, routine bool) (*tarnv1.TreeSurvey, []string, error) {
 	lister := tree.Lister{Pool: t.poolOf(in.Root), Others: t.others}
 	if routine {
 		lister.MaxAge = surveyEvery / 2
@@ -275,7 +274,7 @@ func (t *trees) survey(ctx context.Context, in tree.Input, routine bool) (*tarnv
 }
 
 // others returns tree.Input.Others. It is read after the listing, so that it has each replica whose dataset is listed.
-func (t *trees) others(in tree.Input) map[string]string {
+func (t *Trees) others(in tree.Input) map[string]string {
 	names := map[string]string{}
 	for _, as := range t.workers.Assignments() {
 		if _, member := in.Members[as.GetReplicaId()]; !member {
@@ -283,38 +282,4 @@ func (t *trees) others(in tree.Input) map[string]string {
 		}
 	}
 	return names
-}
-
-// foreseeTree previews the adoption of a tree, or of the root of its copy.
-func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
-	root, err := e.Storage.Dataset(ctx, q.GetDataset())
-	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root) && inventory.KindOf(root) != place.Inert
-	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
-	if found.PoolKey = root.InheritsPoolKey(); !container {
-		found, err = e.foreseeDataset(ctx, q)
-	} else if err = e.Places.Do(ctx, place.CheckTree, place.Place{Dataset: q.GetDataset(), Path: found.GetPath(), Tree: "preview"}); err != nil {
-		if why, refused := errors.AsType[place.Refusal](err); refused {
-			found.Obstacle, err = why.Error(), nil
-		}
-	}
-	if err == nil && q.GetSecondary() && q.GetBackup() && found.GetObstacle() == "" && root.Name != "" {
-		found.Obstacle, err = e.inheritedKeyIn(ctx, root.Name)
-	}
-	if err != nil || q.GetSecondary() {
-		return found, err
-	}
-	if found.Tree = new(tarnv1.TreeSurvey); found.GetObstacle() == "" {
-		found.Tree, err = e.PreviewTree(ctx, root.Name, container, q)
-	}
-	return found, err
-}
-
-// inheritedKeyIn returns the obstacle of an existing copy in which a dataset inherits its key, or "". After a change of the
-// passphrase, a raw stream into its encryption root would leave it unmountable.
-func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, error) {
-	all, err := e.Storage.Datasets(ctx, root)
-	if i := slices.IndexFunc(all, func(d zfs.Dataset) bool { return d.Encrypted && d.EncryptionRoot != d.Name }); i >= 0 {
-		return "dataset " + all[i].Name + " inherits the key of " + all[i].EncryptionRoot + ": give it and all others like it keys of their own first (zfs change-key -o keyformat=passphrase)", nil
-	}
-	return "", err
 }
