@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 
+	"tarn/agent/inquiry"
 	"tarn/agent/offsite"
 	"tarn/agent/ring"
 	"tarn/agent/stream"
@@ -267,7 +268,7 @@ func (a *Agent) newReporter() *reporter {
 		pools:       a.pools,
 		peers:       a.peers,
 		ring:        a.ring,
-		inquiries:   newInquiries(a.newExaminer().answer, a.wake.report),
+		inquiries:   inquiry.NewQueue(a.newExaminer().Answer, a.wake.report),
 		reports:     a.reports,
 		news:        a.wake.report,
 		live:        a.liveness,
@@ -278,8 +279,8 @@ func (a *Agent) newReporter() *reporter {
 	}
 }
 
-func (a *Agent) newExaminer() *examiner {
-	return &examiner{
+func (a *Agent) newExaminer() *inquiry.Examiner {
+	return &inquiry.Examiner{
 		Host:              a.cfg,
 		Storage:           a.storage,
 		Replicas:          a.workers,

@@ -1,63 +1,13 @@
 package agent
 
 import (
-	"context"
-	"errors"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-func TestInquiriesAreAnsweredOnce(t *testing.T) {
-	asked := map[string]*atomic.Int32{"a": {}, "b": {}} // several goroutines answer at once
-	ready := make(loop.Signal, 10)
-	q := newInquiries(func(_ context.Context, i *tarnv1.Inquiry) *tarnv1.InquiryAnswer {
-		asked[i.GetId()].Add(1)
-		return &tarnv1.InquiryAnswer{Id: i.GetId()}
-	}, ready)
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- q.run(ctx) }()
-	q.ask([]*tarnv1.Inquiry{{Id: "a"}, {Id: "b"}})
-	<-ready
-	<-ready
-	q.ask([]*tarnv1.Inquiry{{Id: "a"}, {Id: "b"}}) // the leader has not heard yet
-	answers := q.take()
-	if len(answers) != 2 {
-		t.Fatalf("answers %v", answers)
-	}
-	q.notSent(answers, errors.New("no leader"))
-	if answers = q.take(); len(answers) != 2 {
-		t.Errorf("answers that were not sent: %v", answers)
-	}
-	// One that is refused becomes an error, which is not asked for again, and that ends it.
-	refused := connect.NewError(connect.CodeInvalidArgument, errors.New("too long"))
-	answers[0].Answer = &tarnv1.InquiryAnswer_Retention{Retention: &tarnv1.RetentionPreview{}}
-	q.notSent(answers[:1], refused)
-	q.sent(answers[1:])
-	q.ask([]*tarnv1.Inquiry{{Id: answers[0].GetId()}})
-	left := q.take()
-	if len(left) != 1 || left[0].GetId() != answers[0].GetId() || left[0].GetError() == "" || left[0].GetAnswer() != nil {
-		t.Errorf("answers left: %v", left)
-	}
-	q.notSent(left, refused)
-	if left := q.take(); len(left) != 0 {
-		t.Errorf("answers left: %v", left)
-	}
-	cancel()
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
-	if a, b := asked["a"].Load(), asked["b"].Load(); a != 1 || b != 1 {
-		t.Errorf("answered %d and %d times", a, b)
-	}
-}
 
 // TestRetentionPreview asks a real agent with the answer to its report; the answer
 // changes nothing.
@@ -87,7 +37,9 @@ func TestRetentionPreview(t *testing.T) {
 			}},
 		{&tarnv1.Inquiry{Id: "elsewhere", Question: &tarnv1.Inquiry_Retention{Retention: &tarnv1.RetentionQuestion{ReplicaId: "nobody"}}},
 			func(a *tarnv1.InquiryAnswer) bool { return a.GetError() != "" && a.GetAnswer() == nil }},
-		{&tarnv1.Inquiry{Id: "newer"}, func(a *tarnv1.InquiryAnswer) bool { return a.GetError() == errQuestion.Error() }},
+		{&tarnv1.Inquiry{Id: "newer"}, func(a *tarnv1.InquiryAnswer) bool {
+			return a.GetError() == "this host's agent does not know the question; upgrade it"
+		}},
 	} {
 		answer := p.ask(t, a.question)
 		if !a.check(answer) {

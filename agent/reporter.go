@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/hostparts"
+	"tarn/agent/inquiry"
 	"tarn/agent/ring"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
@@ -32,7 +33,7 @@ type reporter struct {
 	pools       *hostPools
 	peers       *peers
 	ring        *ring.Member
-	inquiries   *inquiries
+	inquiries   *inquiry.Queue
 	reports     *reports
 	news        loop.Signal
 	live        *liveness
@@ -46,7 +47,7 @@ type reporter struct {
 }
 
 // Run sends reports and answers the leader's inquiries until ctx ends.
-func (r *reporter) Run(ctx context.Context) error { return loop.RunAll(ctx, r.send, r.inquiries.run) }
+func (r *reporter) Run(ctx context.Context) error { return loop.RunAll(ctx, r.send, r.inquiries.Run) }
 
 // send is the report loop. It runs until ctx ends.
 func (r *reporter) send(ctx context.Context) error {
@@ -108,7 +109,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		req.Pools = r.pools.reports()
 		req.Connections = r.clients.report(r.replicas.Assignments())
 	}
-	req.Answers = r.inquiries.take()
+	req.Answers = r.inquiries.Take()
 	if r.offsite != nil {
 		req.HeldOrders, req.OverdueBackup = r.offsite.Report(), r.offsite.OverdueBackup()
 	}
@@ -121,13 +122,13 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		}
 		r.reports.giveBack(req)
 		r.leader.failed(req)
-		r.inquiries.notSent(req.GetAnswers(), err)
+		r.inquiries.NotSent(req.GetAnswers(), err)
 	} else {
 		r.leader.answered(resp, time.Now())
 		r.pools.hear(resp)
 		r.peers.revoke(resp.GetRevocations())
-		r.inquiries.sent(req.GetAnswers())
-		r.inquiries.ask(resp.GetInquiries())
+		r.inquiries.Sent(req.GetAnswers())
+		r.inquiries.Ask(resp.GetInquiries())
 		r.ring.Follow(resp.GetGossip())
 		r.clients.note(resp.GetConnections()...)
 	}

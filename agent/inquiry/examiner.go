@@ -1,4 +1,4 @@
-package agent
+package inquiry
 
 import (
 	"cmp"
@@ -27,11 +27,11 @@ import (
 	"tarn/zfs"
 )
 
-// examiner answers the leader's inquiries from this host's storage and workers. It is read-only.
-type examiner struct {
-	Host     Config
+// Examiner answers the leader's inquiries from this host's storage and workers. It is read-only.
+type Examiner struct {
+	Host     conf.Config
 	Storage  conf.Storage
-	Replicas examinedReplicas
+	Replicas Replicas
 	Places   home.Places
 	PoolOf   func(dataset string) *inventory.Pool
 	// PreviewTree surveys a tree that is no group yet.
@@ -40,8 +40,8 @@ type examiner struct {
 	UnboundContainers func(ctx context.Context, replicaID string) ([]string, error)
 }
 
-// examinedReplicas are the replicas about which the leader may ask.
-type examinedReplicas interface {
+// Replicas are the replicas about which the leader may ask.
+type Replicas interface {
 	workers.View
 	Worker(replicaID string) *replicate.Worker
 	DatasetOf(replicaID string) string
@@ -50,8 +50,8 @@ type examinedReplicas interface {
 // errQuestion is the answer to a kind of inquiry that this version does not support.
 var errQuestion = errors.New("this host's agent does not know the question; upgrade it")
 
-// answer dispatches one inquiry by its kind. A failure is returned in the answer's Error field.
-func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.InquiryAnswer {
+// Answer dispatches one inquiry by its kind. A failure is returned in the answer's Error field.
+func (e *Examiner) Answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.InquiryAnswer {
 	out, err := &tarnv1.InquiryAnswer{Id: i.GetId()}, errQuestion
 	switch q := i.GetQuestion().(type) {
 	case *tarnv1.Inquiry_Retention:
@@ -95,7 +95,7 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 	return out
 }
 
-func (e *examiner) worker(replicaID string) (*replicate.Worker, error) {
+func (e *Examiner) worker(replicaID string) (*replicate.Worker, error) {
 	if worker := e.Replicas.Worker(replicaID); worker != nil {
 		return worker, nil
 	}
@@ -103,7 +103,7 @@ func (e *examiner) worker(replicaID string) (*replicate.Worker, error) {
 }
 
 // listSnapshots reads each pool once. It leaves out the replicas of a pool that cannot be read.
-func (e *examiner) listSnapshots(ctx context.Context, q *tarnv1.SnapshotsQuestion) *tarnv1.SnapshotsAnswer {
+func (e *Examiner) listSnapshots(ctx context.Context, q *tarnv1.SnapshotsQuestion) *tarnv1.SnapshotsAnswer {
 	out, asked := &tarnv1.SnapshotsAnswer{Lists: map[string]*tarnv1.SnapshotList{}}, time.Now()
 	for _, id := range q.GetReplicaIds() {
 		if worker := e.Replicas.Worker(id); worker != nil {
@@ -116,7 +116,7 @@ func (e *examiner) listSnapshots(ctx context.Context, q *tarnv1.SnapshotsQuestio
 	return out
 }
 
-func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQuestion) (*tarnv1.RetentionPreview, error) {
+func (e *Examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQuestion) (*tarnv1.RetentionPreview, error) {
 	worker, err := e.worker(q.GetReplicaId())
 	if err != nil {
 		return nil, err
@@ -145,7 +145,7 @@ func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQues
 	return preview, nil
 }
 
-func (e *examiner) listHistory(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
+func (e *Examiner) listHistory(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
 	worker, err := e.worker(q.GetReplicaId())
 	if err != nil {
 		return nil, err
@@ -155,7 +155,7 @@ func (e *examiner) listHistory(ctx context.Context, q *tarnv1.HistoryQuestion) (
 
 // foreseeAdoption previews the adoption of a dataset: it describes the dataset, any obstacle, and the
 // processes that have it open.
-func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	if len(q.GetCopyOf()) > 0 {
 		return e.foreseeCopy(ctx, q)
 	}
@@ -185,7 +185,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 }
 
 // secretsIn returns the obstacle of a backup that would send tarn's own keys off-site, or "".
-func (e *examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (string, error) {
+func (e *Examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (string, error) {
 	p := place.Place{Dataset: q.GetDataset()}
 	if q.GetTree() != nil {
 		p.Tree = "preview"
@@ -197,7 +197,7 @@ func (e *examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (str
 	return "", err
 }
 
-func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+func (e *Examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
 	found, err := adoption.Host{
 		Engine:       e.Storage,
@@ -230,7 +230,7 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 }
 
 // checkAdoptable returns the reason why the helper or the NFS server would refuse the dataset, or nil.
-func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFinding) error {
+func (e *Examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFinding) error {
 	if e.Host.Helper.Socket != "" && path.Dir(dataset) != e.Host.Root(pool) && !found.GetInPlace() {
 		if !e.Host.Helper.Adopt {
 			return fmt.Errorf("the helper may not touch datasets outside of %s: "+
@@ -254,7 +254,7 @@ func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFind
 
 // foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in
 // q.CopyOf, and previews its adoption as a secondary. The finding is empty if no dataset matches.
-func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+func (e *Examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	holders := map[uint64]string{}
 	for _, p := range e.Host.Pools {
 		all, err := e.Storage.VersionsBelow(ctx, p.Name)
@@ -282,7 +282,7 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 
 // foreseeBase previews how a dataset on another host, with the snapshots in q.Have, would continue
 // replicating from a replica on this host.
-func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*tarnv1.BaseFinding, error) {
+func (e *Examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*tarnv1.BaseFinding, error) {
 	worker, err := e.worker(q.GetReplicaId())
 	if err != nil {
 		return nil, err
@@ -300,7 +300,7 @@ func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*ta
 
 // describeCopy searches all pools for a divergent copy, and returns its details with instructions for
 // reading it.
-func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion) (*tarnv1.DivergentDetail, error) {
+func (e *Examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion) (*tarnv1.DivergentDetail, error) {
 	var problems []error
 	for _, p := range e.Host.Pools {
 		detail, err := divergent.New(e.Storage, e.Host.Root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
@@ -319,7 +319,7 @@ func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion
 }
 
 // readInstructions tells an operator how to read a divergent copy on this host without changing it.
-func (e *examiner) readInstructions(d *tarnv1.DivergentDetail) []string {
+func (e *Examiner) readInstructions(d *tarnv1.DivergentDetail) []string {
 	dataset := d.GetCopy().GetDataset()
 	pool, _, _ := strings.Cut(dataset, "/")
 	if e.Host.Storage == conf.StorageDir {

@@ -1,4 +1,4 @@
-package agent
+package inquiry
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 )
 
 // checkArrival compares the datasets that a recovery has made with its plan.
-func (e *examiner) checkArrival(ctx context.Context, q *tarnv1.CheckRecoveryRequest) (*tarnv1.CheckRecoveryResponse, error) {
+func (e *Examiner) checkArrival(ctx context.Context, q *tarnv1.CheckRecoveryRequest) (*tarnv1.CheckRecoveryResponse, error) {
 	versions, err := e.Storage.VersionsBelow(ctx, q.GetDataset())
 	return &tarnv1.CheckRecoveryResponse{Missing: missingStates(q.GetExpected(), versions)}, zfs.Ignore(err, zfs.ErrNotExist)
 }

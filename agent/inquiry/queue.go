@@ -1,4 +1,4 @@
-package agent
+package inquiry
 
 import (
 	"context"
@@ -21,9 +21,9 @@ const (
 	answersAtOnce = 4
 )
 
-// inquiries queues the leader's read-only questions about this host, and answers them.
+// Queue queues the leader's read-only questions about this host, and answers them.
 // Safe for concurrent use.
-type inquiries struct {
+type Queue struct {
 	answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer
 	ready  loop.Signal // there is an answer to send
 	kick   loop.Signal
@@ -34,14 +34,14 @@ type inquiries struct {
 	done  []*tarnv1.InquiryAnswer
 }
 
-// newInquiries sends ready whenever an answer waits for a report.
-func newInquiries(answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer, ready loop.Signal) *inquiries {
-	return &inquiries{answer: answer, ready: ready, kick: loop.NewSignal(), known: map[string]bool{}}
+// NewQueue sends ready whenever an answer waits for a report.
+func NewQueue(answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer, ready loop.Signal) *Queue {
+	return &Queue{answer: answer, ready: ready, kick: loop.NewSignal(), known: map[string]bool{}}
 }
 
-// ask queues questions. It skips known ones, since the leader repeats a question until it has the
+// Ask queues questions. It skips known ones, since the leader repeats a question until it has the
 // answer, and those beyond maxOpen.
-func (q *inquiries) ask(questions []*tarnv1.Inquiry) {
+func (q *Queue) Ask(questions []*tarnv1.Inquiry) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, i := range questions {
@@ -54,12 +54,12 @@ func (q *inquiries) ask(questions []*tarnv1.Inquiry) {
 	q.kick.Send()
 }
 
-// run answers queued questions until ctx ends.
-func (q *inquiries) run(ctx context.Context) error {
+// Run answers queued questions until ctx ends.
+func (q *Queue) Run(ctx context.Context) error {
 	return loop.RunAll(ctx, slices.Repeat([]func(context.Context) error{q.work}, answersAtOnce)...)
 }
 
-func (q *inquiries) work(ctx context.Context) error {
+func (q *Queue) work(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -78,7 +78,7 @@ func (q *inquiries) work(ctx context.Context) error {
 	}
 }
 
-func (q *inquiries) next() *tarnv1.Inquiry {
+func (q *Queue) next() *tarnv1.Inquiry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.queue) == 0 {
@@ -91,8 +91,8 @@ func (q *inquiries) next() *tarnv1.Inquiry {
 	return i
 }
 
-// take removes and returns the answers for the next report. The caller must then call sent or notSent.
-func (q *inquiries) take() []*tarnv1.InquiryAnswer {
+// Take removes and returns the answers for the next report. The caller must then call sent or notSent.
+func (q *Queue) Take() []*tarnv1.InquiryAnswer {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	answers := q.done
@@ -100,8 +100,8 @@ func (q *inquiries) take() []*tarnv1.InquiryAnswer {
 	return answers
 }
 
-// sent forgets answers that the leader has received.
-func (q *inquiries) sent(answers []*tarnv1.InquiryAnswer) {
+// Sent forgets answers that the leader has received.
+func (q *Queue) Sent(answers []*tarnv1.InquiryAnswer) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, a := range answers {
@@ -109,10 +109,10 @@ func (q *inquiries) sent(answers []*tarnv1.InquiryAnswer) {
 	}
 }
 
-// notSent requeues the answers of a failed report. If the leader rejected the report as invalid, it
+// NotSent requeues the answers of a failed report. If the leader rejected the report as invalid, it
 // replaces each answer with an error, so that a bad answer neither blocks all later reports nor is
 // requested again.
-func (q *inquiries) notSent(answers []*tarnv1.InquiryAnswer, err error) {
+func (q *Queue) NotSent(answers []*tarnv1.InquiryAnswer, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if connect.CodeOf(err) != connect.CodeInvalidArgument {

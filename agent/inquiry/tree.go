@@ -1,4 +1,4 @@
-package agent
+package inquiry
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 )
 
 // foreseeTree previews the adoption of a tree, or of the root of its copy.
-func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+func (e *Examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	root, err := e.Storage.Dataset(ctx, q.GetDataset())
 	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root) && inventory.KindOf(root) != place.Inert
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
@@ -38,7 +38,7 @@ func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*
 
 // inheritedKeyIn returns the obstacle of an existing copy in which a dataset inherits its key, or "". After a change of the
 // passphrase, a raw stream into its encryption root would leave it unmountable.
-func (e *examiner) inheritedKeyIn(ctx context.Context, root string) (string, error) {
+func (e *Examiner) inheritedKeyIn(ctx context.Context, root string) (string, error) {
 	all, err := e.Storage.Datasets(ctx, root)
 	if i := slices.IndexFunc(all, func(d zfs.Dataset) bool { return d.Encrypted && d.EncryptionRoot != d.Name }); i >= 0 {
 		return "dataset " + all[i].Name + " inherits the key of " + all[i].EncryptionRoot + ": give it and all others like it keys of their own first (zfs change-key -o keyformat=passphrase)", nil
