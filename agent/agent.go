@@ -14,6 +14,7 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/agent/offsite"
 	"tarn/agent/ring"
+	"tarn/agent/saved"
 	"tarn/agent/stream"
 	"tarn/agent/survey"
 	"tarn/agent/workers"
@@ -43,9 +44,9 @@ type Agent struct {
 	nfs     *nfsServer   // probes whether the NFS server responds
 	reports *reports     // the latest report of each replica
 
-	offsite *offsiteHost      // delays orders that destroy data; nil unless the host is off-site
-	saved   *savedAssignments // the work with which the next agent begins
-	lease   *hostLease        // the rights to write, and the dead-man that enforces their end
+	offsite *offsiteHost       // delays orders that destroy data; nil unless the host is off-site
+	saved   *saved.Assignments // the work with which the next agent begins
+	lease   *hostLease         // the rights to write, and the dead-man that enforces their end
 
 	exports hostparts.Exporter // serves shares to clients
 	clients connections        // the clients at each service address

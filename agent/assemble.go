@@ -6,6 +6,7 @@ import (
 	"tarn/agent/inquiry"
 	"tarn/agent/offsite"
 	"tarn/agent/ring"
+	"tarn/agent/saved"
 	"tarn/agent/stream"
 	"tarn/agent/survey"
 	"tarn/agent/workers"
@@ -29,7 +30,7 @@ func (a *Agent) assemble() (err error) {
 		return err
 	}
 	var former []*tarnv1.Assignment
-	a.saved, former = openSavedAssignments(a.cfg, a.workers, a.reports.resend)
+	a.saved, former = saved.Open(a.cfg, a.workers, a.reports.resend)
 	if a.lease, err = a.newLease(former); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"tarn/agent/assigned"
 	"tarn/agent/conf"
+	"tarn/agent/saved"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -53,7 +54,7 @@ type follower struct {
 	expectReports func(assigned.Change)
 	wantPurges    func([]*tarnv1.PurgeOrder)
 	workers       *workers.Supervisor
-	saved         *savedAssignments
+	saved         *saved.Assignments
 	countReplicas func(int)
 
 	assigned assigned.Set // the assignments applied so far
@@ -148,11 +149,11 @@ func (f *follower) standDown(ctx context.Context) {
 func (f *follower) resume(withRights []*tarnv1.Assignment) {
 	var others []*tarnv1.Assignment
 	if f.offsite == nil { // an off-site host trusts its clock only after the cluster has answered
-		others = f.saved.load()
+		others = f.saved.Load()
 	}
 	byID := map[string]*tarnv1.Assignment{}
 	for _, as := range slices.Concat(others, withRights) {
-		byID[as.GetReplicaId()] = withoutDeletions(as)
+		byID[as.GetReplicaId()] = saved.WithoutDeletions(as)
 	}
 	if all := slices.Collect(maps.Values(byID)); len(all) > 0 {
 		f.log.Warn("the control plane does not answer; this host goes on with its saved work", "replicas", len(all))

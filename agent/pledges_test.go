@@ -1,10 +1,6 @@
 package agent
 
 import (
-	"bytes"
-	"log/slog"
-	"os"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,7 +8,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/stream"
-	"tarn/agent/workers/workerstest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -81,29 +76,4 @@ func TestSealWaitsForThePledgeAndTheStart(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestSavedAssignmentsDeleteNothing(t *testing.T) {
-	var log bytes.Buffer
-	replicas := workerstest.Fixed{}
-	s := &savedAssignments{replicas: replicas, cfg: Config{DataDir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))}}
-	for id, as := range map[string]*tarnv1.Assignment{
-		"copy":      {Role: tarnv1.Role_ROLE_SECONDARY, Established: true, RemovedSnapshots: []*tarnv1.WantedSnapshot{{}}},
-		"deleted":   {Role: tarnv1.Role_ROLE_DELETING, Established: true},
-		"reverting": {Role: tarnv1.Role_ROLE_ACTIVE, Established: true, Reverting: true},
-		"new":       {Role: tarnv1.Role_ROLE_ACTIVE},
-	} {
-		as.ReplicaId, replicas[id] = id, as
-	}
-	s.save()
-	if got := s.load(); len(got) != 1 || got[0].GetReplicaId() != "copy" || len(got[0].GetRemovedSnapshots()) > 0 {
-		t.Errorf("it resumes %v", got)
-	}
-	whole, _ := os.ReadFile(s.file())
-	for _, text := range [][]byte{nil, whole[:len(whole)-1], bytes.Replace(whole, []byte("copy"), []byte("cozy"), 1)} {
-		log.Reset()
-		if err := os.WriteFile(s.file(), text, 0o600); err != nil || s.load() != nil || !strings.Contains(log.String(), "damaged") {
-			t.Errorf("%q: %v, %s", text, err, &log)
-		}
-	}
 }

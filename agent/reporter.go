@@ -13,6 +13,7 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/agent/inquiry"
 	"tarn/agent/ring"
+	"tarn/agent/saved"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
@@ -40,7 +41,7 @@ type reporter struct {
 	clients     *connections
 	closedPorts func() []string
 	offsite     *offsiteHost // nil unless the host is off-site
-	saved       *savedAssignments
+	saved       *saved.Assignments
 	leader      leadersReports
 	// mends is set once a report had text that is not UTF-8, such as a path in an error of ZFS.
 	mends bool

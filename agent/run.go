@@ -125,7 +125,7 @@ func (a *Agent) work(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	a.supervisor.Begin(ctx)
 	group.Go(func() error {
-		return loop.RunAll(ctx, a.lease.Run, a.saved.run, a.feed.Run, a.pools.Run, a.trees.Run, a.offsite.run,
+		return loop.RunAll(ctx, a.lease.Run, a.saved.Run, a.feed.Run, a.pools.Run, a.trees.Run, a.offsite.run,
 			a.nfs.run, a.ports.run, a.renewAddresses, a.dismissClients, a.noteNames, a.serveLocalView)
 	})
 	group.Go(func() error {

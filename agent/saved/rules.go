@@ -1,4 +1,4 @@
-package agent
+package saved
 
 import (
 	"slices"
@@ -10,19 +10,19 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// savedRules knows which access rules a restart could bring back from a set of files. A denial is not reported as applied
+// Rules knows which access rules a restart could bring back from a set of files. A denial is not reported as applied
 // while it could be undone in that way. The zero value has no rules. Safe for concurrent use.
-type savedRules struct {
+type Rules struct {
 	// awaited, if set, is sent when a report waits for the files.
-	awaited loop.Signal
+	Awaited loop.Signal
 
 	mu       sync.Mutex
 	possible map[string][]*tarnv1.Exports // by replica
 	held     map[string]bool              // the replicas whose reports wait
 }
 
-// add returns the result of current, after noting that its rules may get into the files.
-func (s *savedRules) add(current func() []*tarnv1.Assignment) []*tarnv1.Assignment {
+// Add returns the result of current, after noting that its rules may get into the files.
+func (s *Rules) Add(current func() []*tarnv1.Assignment) []*tarnv1.Assignment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.possible == nil {
@@ -37,9 +37,9 @@ func (s *savedRules) add(current func() []*tarnv1.Assignment) []*tarnv1.Assignme
 	return all
 }
 
-// settle notes the content of the files after a write. saved returns nil for a replica without a file, and false if its file is
-// unknown. settle returns the replicas whose reports have waited.
-func (s *savedRules) settle(saved func(replicaID string) (*tarnv1.Assignment, bool)) (released []string) {
+// Settle notes the content of the files after a write. saved returns nil for a replica without a file, and false if its file is
+// unknown. Settle returns the replicas whose reports have waited.
+func (s *Rules) Settle(saved func(replicaID string) (*tarnv1.Assignment, bool)) (released []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, before := range s.possible {
@@ -58,8 +58,8 @@ func (s *savedRules) settle(saved func(replicaID string) (*tarnv1.Assignment, bo
 	return released
 }
 
-// holdBack takes the applied access revision out of each report, in a copy, if the files admit more than its assignment.
-func (s *savedRules) holdBack(reports []*tarnv1.ReplicaReport, assignment func(replicaID string) *tarnv1.Assignment) {
+// HoldBack takes the applied access revision out of each report, in a copy, if the files admit more than its assignment.
+func (s *Rules) HoldBack(reports []*tarnv1.ReplicaReport, assignment func(replicaID string) *tarnv1.Assignment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, r := range reports {
@@ -68,7 +68,7 @@ func (s *savedRules) holdBack(reports []*tarnv1.ReplicaReport, assignment func(r
 		if slices.ContainsFunc(s.possible[id], wider) {
 			reports[i], s.held[id] = proto.CloneOf(r), true
 			reports[i].AppliedAccessRevision = 0
-			s.awaited.Send()
+			s.Awaited.Send()
 		}
 	}
 }

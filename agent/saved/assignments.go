@@ -1,4 +1,4 @@
-package agent
+package saved
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/conf"
 	"tarn/agent/workers"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
@@ -29,40 +30,40 @@ const (
 	saveEvery = 500 * time.Millisecond
 )
 
-// savedAssignments keeps assignmentsFile.
-type savedAssignments struct {
-	cfg       Config
+// Assignments keeps assignmentsFile.
+type Assignments struct {
+	cfg       conf.Config
 	replicas  workers.View
 	confirmed func(replicaID string)
 	changed   loop.Signal
 	sum       [sha256.Size]byte // of the file
-	rules     savedRules
+	rules     Rules
 }
 
-// openSavedAssignments also returns the assignments that the previous agent has saved. confirmed is called with
+// Open also returns the assignments that the previous agent has saved. confirmed is called with
 // each replica whose report no longer waits for the file.
-func openSavedAssignments(cfg Config, replicas workers.View, confirmed func(replicaID string)) (*savedAssignments, []*tarnv1.Assignment) {
-	s := &savedAssignments{
+func Open(cfg conf.Config, replicas workers.View, confirmed func(replicaID string)) (*Assignments, []*tarnv1.Assignment) {
+	s := &Assignments{
 		cfg:       cfg,
 		replicas:  replicas,
 		confirmed: confirmed,
 		changed:   loop.NewSignal(),
-		rules:     savedRules{awaited: loop.NewSignal()},
+		rules:     Rules{Awaited: loop.NewSignal()},
 	}
-	former := s.load()
-	s.rules.add(func() []*tarnv1.Assignment { return former })
+	former := s.Load()
+	s.rules.Add(func() []*tarnv1.Assignment { return former })
 	return s, former
 }
 
 // SaveSoon makes Run write the file.
-func (s *savedAssignments) SaveSoon() { s.changed.Send() }
+func (s *Assignments) SaveSoon() { s.changed.Send() }
 
 // HoldBack keeps a denial from being reported as applied while the file still admits the client.
-func (s *savedAssignments) HoldBack(reports []*tarnv1.ReplicaReport) {
-	s.rules.holdBack(reports, s.replicas.Assignment)
+func (s *Assignments) HoldBack(reports []*tarnv1.ReplicaReport) {
+	s.rules.HoldBack(reports, s.replicas.Assignment)
 }
 
-func (s *savedAssignments) file() string {
+func (s *Assignments) file() string {
 	return filepath.Join(s.cfg.DataDir, assignmentsFile)
 }
 
@@ -72,14 +73,14 @@ func resumable(all []*tarnv1.Assignment) (safe []*tarnv1.Assignment) {
 	for _, as := range all {
 		steady := as.GetRole() == tarnv1.Role_ROLE_ACTIVE || as.GetRole() == tarnv1.Role_ROLE_SECONDARY
 		if steady && as.GetEstablished() && !as.GetReverting() && !as.GetRecovering() && as.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
-			safe = append(safe, withoutDeletions(as))
+			safe = append(safe, WithoutDeletions(as))
 		}
 	}
 	return safe
 }
 
-// withoutDeletions returns an assignment without its orders to destroy, rename or put aside.
-func withoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
+// WithoutDeletions returns an assignment without its orders to destroy, rename or put aside.
+func WithoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
 	if len(as.GetRemovedSnapshots()) > 0 || as.GetWantedDataset() != "" || as.GetDamagedGuid() != 0 {
 		as = proto.CloneOf(as)
 		as.RemovedSnapshots, as.WantedDataset, as.DamagedGuid = nil, "", 0
@@ -87,9 +88,9 @@ func withoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
 	return as
 }
 
-// run saves the assignments after each change until ctx ends. It spends at most a twentieth of the time on that, unless a
+// Run saves the assignments after each change until ctx ends. It spends at most a twentieth of the time on that, unless a
 // report waits for it.
-func (s *savedAssignments) run(ctx context.Context) error {
+func (s *Assignments) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -98,7 +99,7 @@ func (s *savedAssignments) run(ctx context.Context) error {
 			}
 			return nil
 		case <-s.changed:
-		case <-s.rules.awaited:
+		case <-s.rules.Awaited:
 		}
 		begun := time.Now()
 		for _, id := range s.save() {
@@ -107,7 +108,7 @@ func (s *savedAssignments) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-time.After(max(saveRest*time.Since(begun), saveEvery)):
-		case <-s.rules.awaited:
+		case <-s.rules.Awaited:
 			s.changed.Send()
 		}
 	}
@@ -115,8 +116,8 @@ func (s *savedAssignments) run(ctx context.Context) error {
 
 // save removes the file if it cannot replace it: its retention policies and access rules may be outdated. It returns the
 // replicas whose reports no longer wait.
-func (s *savedAssignments) save() (released []string) {
-	all := s.rules.add(func() []*tarnv1.Assignment { return resumable(s.replicas.Assignments()) })
+func (s *Assignments) save() (released []string) {
+	all := s.rules.Add(func() []*tarnv1.Assignment { return resumable(s.replicas.Assignments()) })
 	slices.SortFunc(all, func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(&tarnv1.AssignmentsResponse{Assignments: all})
 	sum := sha256.Sum256(wire)
@@ -131,11 +132,11 @@ func (s *savedAssignments) save() (released []string) {
 			return nil
 		}
 	}
-	saved := byReplica(all)
-	return s.rules.settle(func(id string) (*tarnv1.Assignment, bool) { return saved[id], true })
+	saved := ByReplica(all)
+	return s.rules.Settle(func(id string) (*tarnv1.Assignment, bool) { return saved[id], true })
 }
 
-func byReplica(all []*tarnv1.Assignment) map[string]*tarnv1.Assignment {
+func ByReplica(all []*tarnv1.Assignment) map[string]*tarnv1.Assignment {
 	byID := make(map[string]*tarnv1.Assignment, len(all))
 	for _, as := range all {
 		byID[as.GetReplicaId()] = as
@@ -143,9 +144,9 @@ func byReplica(all []*tarnv1.Assignment) map[string]*tarnv1.Assignment {
 	return byID
 }
 
-// load returns the saved assignments, or none if the file is missing or damaged. The exports of copies are withheld:
+// Load returns the saved assignments, or none if the file is missing or damaged. The exports of copies are withheld:
 // their clients may have been denied while no agent ran.
-func (s *savedAssignments) load() []*tarnv1.Assignment {
+func (s *Assignments) Load() []*tarnv1.Assignment {
 	text, err := os.ReadFile(s.file())
 	saved := &tarnv1.AssignmentsResponse{}
 	switch {
