@@ -15,16 +15,6 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// End returns when a replica's right to write expires (0 for a standing right, which never does), and
-// whether the right is held now.
-func (l *hostLease) End(replicaID string) (time.Duration, bool) {
-	r, ok := l.Right(replicaID)
-	if r.Standing {
-		r.Until = 0
-	}
-	return r.Until, ok && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
-}
-
 // leaseEnd returns when the right to write a replica expires, and whether it is held now.
 type leaseEnd func(replicaID string) (time.Duration, bool)
 
@@ -99,7 +89,7 @@ func (e leasedExports) Remove(ctx context.Context, mountpoint string) error {
 // and asks workers to export again where an endpoint is broken. It runs until ctx ends.
 func (a *Agent) renewAddresses(ctx context.Context) error {
 	for failing := false; len(a.cfg.Interfaces) > 0 && loop.Sleep(ctx, a.cfg.Lease.Renew/4) == nil; {
-		found, err := a.exports.Renew(ctx, a.lease.ends())
+		found, err := a.exports.Renew(ctx, a.lease.Ends())
 		if err != nil && !failing && ctx.Err() == nil {
 			a.cfg.Logger.Error("service addresses expire unless they can be renewed", "err", err)
 		}
@@ -115,17 +105,6 @@ func (a *Agent) renewAddresses(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// ends returns the lease's end, by replica id, for each writable replica that has an endpoint.
-func (l *hostLease) ends() map[string]time.Duration {
-	ends := map[string]time.Duration{}
-	for _, as := range l.replicas.Assignments() {
-		if end, held := l.End(as.GetReplicaId()); held && replicate.HasEndpoint(as.GetExports()) && as.GetMirror() == nil {
-			ends[as.GetReplicaId()] = end
-		}
-	}
-	return ends
 }
 
 // endpointsOf returns the replica of each mountpoint that is served at an endpoint.

@@ -13,6 +13,7 @@ import (
 	"tarn/agent/home"
 	"tarn/agent/hostparts"
 	"tarn/agent/offsite"
+	"tarn/agent/rights"
 	"tarn/agent/ring"
 	"tarn/agent/saved"
 	"tarn/agent/stream"
@@ -46,7 +47,7 @@ type Agent struct {
 
 	offsite *offsiteHost       // delays orders that destroy data; nil unless the host is off-site
 	saved   *saved.Assignments // the work with which the next agent begins
-	lease   *hostLease         // the rights to write, and the dead-man that enforces their end
+	lease   *rights.Holder     // the rights to write, and the dead-man that enforces their end
 
 	exports hostparts.Exporter // serves shares to clients
 	clients connections        // the clients at each service address

@@ -5,6 +5,7 @@ import (
 
 	"tarn/agent/inquiry"
 	"tarn/agent/offsite"
+	"tarn/agent/rights"
 	"tarn/agent/ring"
 	"tarn/agent/saved"
 	"tarn/agent/stream"
@@ -36,7 +37,7 @@ func (a *Agent) assemble() (err error) {
 	}
 
 	// The clients.
-	if a.exports, err = newExporter(a.cfg, a.lease.mayServe); err != nil {
+	if a.exports, err = newExporter(a.cfg, a.lease.MayServe); err != nil {
 		return err
 	}
 	if a.mirrors, err = newMirrors(a.cfg, a.storage, a.peers.relay); err != nil {
@@ -72,7 +73,7 @@ func (a *Agent) assemble() (err error) {
 	a.supervisor = workers.NewSupervisor(a.workers, f, a.wake.assigned, a.wake.sweep.Send)
 
 	// The control plane: assignments come in, and reports go out.
-	if a.renewer, err = a.peers.newRenewer(a.cfg, a.lease.noteEndedRenewal); err != nil {
+	if a.renewer, err = a.peers.newRenewer(a.cfg, a.lease.NoteEndedRenewal); err != nil {
 		return err
 	}
 	a.registration = a.newRegistration()
@@ -118,8 +119,8 @@ func (s signals) poolsMoved() {
 // poolLost lets the running lease ask the pools, which are made after it: they leave only leased datasets mounted.
 func (a *Agent) poolLost(name string) bool { return a.pools.lost(name) }
 
-func (a *Agent) newLease(former []*tarnv1.Assignment) (*hostLease, error) {
-	return newHostLease(leaseConfig{
+func (a *Agent) newLease(former []*tarnv1.Assignment) (*rights.Holder, error) {
+	return rights.Open(rights.Config{
 		Host:       a.cfg,
 		HostID:     a.control.host,
 		SessionID:  a.control.session,
@@ -146,7 +147,7 @@ func (a *Agent) newPools() (*hostPools, error) {
 		replicas:  a.workers,
 		exports:   a.exports,
 		unexports: a.mirrors.stopping(a.exports),
-		leased:    a.lease.covers,
+		leased:    a.lease.Covers,
 		sweep:     a.wake.sweep,
 		report:    a.wake.report.Send,
 		moved:     a.wake.poolsMoved,

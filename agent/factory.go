@@ -13,6 +13,7 @@ import (
 	"tarn/agent/offsite"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
+	"tarn/agent/rights"
 	"tarn/agent/stream"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
@@ -39,7 +40,7 @@ type factoryConfig struct {
 	replicas *workers.Set
 	// equip adds the parts of a worker's pool, or says why that cannot be used.
 	equip   func(*replicate.Config) error
-	lease   *hostLease
+	lease   *rights.Holder
 	exports hostparts.Exporter
 	clients *connections
 	mirrors *mirrors
@@ -93,7 +94,7 @@ func (f *workerFactory) commonConfig() replicate.Config {
 		Targets:    hostparts.OpenTargets(f.cfg),
 		Users:      hostparts.NewUsers(f.cfg).Of,
 		Containers: containers{f.cfg, f.replicas}.unbound,
-		Stopped:    f.lease.stopped,
+		Stopped:    f.lease.Stopped,
 
 		Assigned:       f.replicas.DatasetOf,
 		AwaitParents:   f.replicas.AwaitParents,
@@ -165,7 +166,7 @@ func (f *workerFactory) pause(ctx context.Context, replicaID string) error {
 // ownLease is the lease as one worker sees it: Changed fires only for that worker's replica. On a host
 // with a thousand shares, a new lease must not wake all the other workers.
 type ownLease struct {
-	lease     *hostLease
+	lease     *rights.Holder
 	replicaID string
 }
 
@@ -182,7 +183,7 @@ func (l ownLease) Changed() <-chan struct{} { return l.lease.Changed(l.replicaID
 func (f *workerFactory) publish(r *tarnv1.ReplicaReport) {
 	as := f.replicas.Assignment(r.GetReplicaId())
 	if as != nil && (replicate.Harmless(r) || droppedAddress(as, r)) {
-		f.lease.markSettled(as)
+		f.lease.MarkSettled(as)
 	}
 	if as.GetTree() != nil {
 		f.survey.Send()

@@ -1,20 +1,13 @@
 package agent
 
 import (
-	"errors"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"tarn/agent/conf"
-	"tarn/agent/lease"
-	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -60,15 +53,6 @@ func TestFenceClassFallsWithWhatBacksTheHelper(t *testing.T) {
 	}, func() string { return last.String() })
 }
 
-// TestFenceClassNoneClaimsNothing: the helper is there all the same.
-func TestFenceClassNoneClaimsNothing(t *testing.T) {
-	cfg := Config{Fence: conf.FenceConfig{Class: conf.ClassNone}}.Defaults().Fence
-	l := &hostLease{cfg: Config{Fence: cfg}, deadman: &lease.Deadman{}}
-	if class, trouble := l.enforcedBy(); class != tarnv1.FenceClass_FENCE_CLASS_NONE || trouble != "" || l.Class() != class {
-		t.Errorf("class %v, trouble %q", class, trouble)
-	}
-}
-
 // TestWatchdogThatBitesTooLate: one that may reset the host after the control plane has
 // stopped waiting proves no more than the helper does.
 func TestWatchdogThatBitesTooLate(t *testing.T) {
@@ -106,25 +90,4 @@ func programOf(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return exe
-}
-
-func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		deadman, _ := lease.NewDeadman(lease.DeadmanConfig{Command: []string{"unused"}})
-		l := &hostLease{
-			cfg: Config{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
-			count: metrics.NewAgent(prometheus.NewRegistry()).CountFence,
-		}
-		target := lease.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}
-		deadman.Inherit([]lease.Armed{{Target: target, Deadline: 1}})
-		if l.fenced(target, errors.New("busy")); !l.fenceFailure().GetLasts() || l.fenceFailure().GetError() != "busy" {
-			t.Errorf("at first: %v", l.fenceFailure())
-		}
-		if deadman.Disarm(target); l.fenceFailure() == nil || l.fenceFailure().GetLasts() {
-			t.Errorf("after its end: %v", l.fenceFailure())
-		}
-		if time.Sleep(25 * time.Hour); l.fenceFailure() != nil {
-			t.Errorf("a day later: %v", l.fenceFailure())
-		}
-	})
 }

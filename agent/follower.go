@@ -16,6 +16,7 @@ import (
 
 	"tarn/agent/assigned"
 	"tarn/agent/conf"
+	"tarn/agent/rights"
 	"tarn/agent/saved"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
@@ -50,7 +51,7 @@ type follower struct {
 
 	// These get each change of the assignments.
 	offsite       *offsiteHost // nil unless the host is off-site
-	lease         *hostLease
+	lease         *rights.Holder
 	expectReports func(assigned.Change)
 	wantPurges    func([]*tarnv1.PurgeOrder)
 	workers       *workers.Supervisor
@@ -116,12 +117,12 @@ func (f *follower) workAlone(ctx context.Context) {
 		f.resume(resumed)
 	}
 	for range loop.Ticks(ctx, f.times.Renew/2) {
-		if f.lease.isAlone(begun.Add(f.times.Duration), f.certificateEnds()) {
+		if f.lease.IsAlone(begun.Add(f.times.Duration), f.certificateEnds()) {
 			if woken := f.lease.UseDormant(); len(woken) > 0 {
 				f.resume(append(woken, resumed...))
 			}
 		}
-		if f.lease.refusedForGood() && f.lease.Count() == 0 {
+		if f.lease.RefusedForGood() && f.lease.Count() == 0 {
 			f.standDown(ctx)
 			return
 		}
@@ -157,7 +158,7 @@ func (f *follower) resume(withRights []*tarnv1.Assignment) {
 	}
 	if all := slices.Collect(maps.Values(byID)); len(all) > 0 {
 		f.log.Warn("the control plane does not answer; this host goes on with its saved work", "replicas", len(all))
-		f.lease.follow(all)
+		f.lease.Follow(all)
 		f.workers.Apply(assigned.Change{After: all, Whole: true})
 		f.lease.SaveSoon()
 	}

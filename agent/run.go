@@ -168,7 +168,7 @@ func (a *Agent) retire() error {
 		return fmt.Errorf("%w: %v", ErrStillMounted, err) // the class of its cause must not choose the exit status
 	}
 	for _, as := range a.workers.Assignments() {
-		a.lease.markSettled(as)
+		a.lease.MarkSettled(as)
 	}
 	return nil
 }

@@ -68,7 +68,7 @@ var arrows = map[string][]string{
 		"agent/conf", "agent/hostparts", "agent/export", "agent/home", "agent/inventory", "agent/naming", "agent/offsite",
 		"agent/place", "zfs", "proto/tarn/v1",
 	},
-	"agent": {"agent/conf", "agent/hostparts", "agent/workers", "agent/cloneguard", "agent/ring", "agent/survey", "agent/inquiry", "agent/saved",
+	"agent": {"agent/conf", "agent/hostparts", "agent/workers", "agent/cloneguard", "agent/ring", "agent/survey", "agent/inquiry", "agent/saved", "agent/rights",
 		"agent/adoption", "agent/divergent", "agent/inventory", "agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/mirror", "agent/naming", "agent/netns", "agent/properties", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	// Parts of the daemon.
@@ -91,6 +91,11 @@ var arrows = map[string][]string{
 		"proto/tarn/v1",
 	},
 	"agent/saved": {"agent/conf", "agent/workers", "proto/tarn/v1"},
+	"agent/rights": {
+		"agent/assigned", "agent/conf", "agent/endpoint", "agent/inventory", "agent/lease", "agent/netns", "agent/privsep",
+		"agent/replicate", "agent/saved", "agent/stream", "agent/tree", "agent/workers", "controlplane/client", "metrics",
+		"proto/tarn/v1",
+	},
 	// Below all four.
 	"agent/conf": {
 		"agent/cadence", "agent/endpoint", "agent/lease", "agent/pools", "agent/replicate", "agent/retention", "agent/stream",

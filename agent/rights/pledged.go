@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	sys "golang.org/x/sys/unix"
 
+	"tarn/agent/conf"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -38,7 +39,7 @@ func (p *pledger) loadPledged(dataDir string, saved []*tarnv1.Assignment) {
 }
 
 // keepPledged keeps pledgedFile up to date until ctx ends. It writes when an outage of the leader begins, and after it.
-func (p *pledger) keepPledged(ctx context.Context, cfg Config, w leasedReplicas) error {
+func (p *pledger) keepPledged(ctx context.Context, cfg conf.Config, w Replicas) error {
 	file := filepath.Join(cfg.DataDir, pledgedFile)
 	for written, failing := []byte(nil), false; ctx.Err() == nil; {
 		ids := p.dropOvertaken(w)
@@ -72,7 +73,7 @@ func (p *pledger) awaitChange(ctx context.Context, soon bool) {
 
 // dropOvertaken forgets the pledges that have ended, if their copy has left, or it and its members have newer data. It returns
 // the copies of the other pledges.
-func (p *pledger) dropOvertaken(w leasedReplicas) []string {
+func (p *pledger) dropOvertaken(w Replicas) []string {
 	p.mu.Lock()
 	ended := maps.Clone(p.last)
 	p.mu.Unlock()

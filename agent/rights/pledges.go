@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"cmp"
@@ -17,7 +17,7 @@ import (
 )
 
 // askCopies implements lease.Config.AskCopies.
-func (l *hostLease) askCopies(byHost map[string][]lease.Question) {
+func (l *Holder) askCopies(byHost map[string][]lease.Question) {
 	sent := l.cfg.Clock()
 	for host, questions := range byHost {
 		questions = slices.DeleteFunc(questions, func(q lease.Question) bool { return l.poolLost(l.replicas.Assignment(q.Owner).GetPool()) })
@@ -38,22 +38,22 @@ func (l *hostLease) askCopies(byHost map[string][]lease.Question) {
 }
 
 // Tickets returns stream.Config.Tickets.
-func (l *hostLease) Tickets() *stream.Tickets { return &l.tickets }
+func (l *Holder) Tickets() *stream.Tickets { return &l.tickets }
 
 // Pledge implements stream.FeedConfig.Pledge.
-func (l *hostLease) Pledge(host, machine string, q stream.Question) bool {
+func (l *Holder) Pledge(host, machine string, q stream.Question) bool {
 	return l.pledger.pledge(host, machine, q)
 }
 
 // serves reports whether an active replica has its right, and no error or dead link keeps it from serving. A worker that restarts has no report.
-func (l *hostLease) serves(replicaID string) bool {
+func (l *Holder) serves(replicaID string) bool {
 	_, held := l.End(replicaID)
 	report := l.replicas.Report(replicaID)
 	return held && (report.GetWritable() || report.GetError() == nil) && !l.carriers.lost(&l.cfg, l.replicas.Assignment(replicaID))
 }
 
 // refreshTerms asks the leader for the lists that have changed. Call it before the workers get next.
-func (l *hostLease) refreshTerms(next []*tarnv1.Assignment) {
+func (l *Holder) refreshTerms(next []*tarnv1.Assignment) {
 	for _, as := range next {
 		old := l.replicas.Assignment(as.GetReplicaId())
 		if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetPledge().GetVersion() != old.GetPledge().GetVersion() {
@@ -128,7 +128,7 @@ func (p *pledger) describe(as *tarnv1.Assignment, r *tarnv1.ReplicaReport) *tarn
 }
 
 // addPledges sets ReplicaReport.pledge, in copies of the reports.
-func (l *hostLease) addPledges(reports []*tarnv1.ReplicaReport) {
+func (l *Holder) addPledges(reports []*tarnv1.ReplicaReport) {
 	versions := l.saved.listVersions()
 	for i, r := range reports {
 		if as := l.replicas.Assignment(r.GetReplicaId()); as.GetPledge() != nil {

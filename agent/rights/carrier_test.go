@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/endpoint"
 	"tarn/agent/lease"
 	"tarn/agent/netns"
@@ -18,14 +19,14 @@ func frontIsUnplugged() (netns.Unplugged, error) {
 	return netns.Unplugged{Interfaces: map[string]bool{"eth0": true}, Addresses: map[netip.Addr]bool{netip.MustParseAddr("192.0.2.1"): true}}, nil
 }
 
-func twoLinks(exportHost string) *Config {
-	cfg := &Config{ExportHost: exportHost, Interfaces: []endpoint.Interface{{Name: "eth0", Tags: []string{"front"}}, {Name: "eth1", Tags: []string{"back"}}}}
+func twoLinks(exportHost string) *conf.Config {
+	cfg := &conf.Config{ExportHost: exportHost, Interfaces: []endpoint.Interface{{Name: "eth0", Tags: []string{"front"}}, {Name: "eth1", Tags: []string{"back"}}}}
 	cfg.Lease.Renew, cfg.Lease.Duration = 2*time.Second, 10*time.Second
 	return cfg
 }
 
 // lostAfterALook asks twice, as an owner does that asks its copies again.
-func lostAfterALook(c *carriers, cfg *Config, as *tarnv1.Assignment) bool {
+func lostAfterALook(c *carriers, cfg *conf.Config, as *tarnv1.Assignment) bool {
 	c.lost(cfg, as)
 	synctest.Wait()
 	return c.lost(cfg, as)
@@ -81,7 +82,7 @@ func TestOwnerWithoutCarrierDoesNotServe(t *testing.T) {
 			t.Fatal(err)
 		}
 		keeper.Resume(lease.Right{Share: lease.Share{ReplicaID: "owner", Epoch: 1}, Standing: true})
-		l := &hostLease{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(Config{})}
+		l := &Holder{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(conf.Config{})}
 		l.carriers.find = frontIsUnplugged
 		if !l.serves("owner") {
 			t.Error("it does not serve although nothing is known")

@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"log/slog"
@@ -20,7 +20,7 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.cfg = Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
+		s.cfg = conf.Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 		resumed, err := s.load(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -50,6 +50,34 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 	for i, c := range []struct{ boot, want string }{{"one", "leased standing "}, {"one", "standing "}, {"two", ""}, {"one", ""}} {
 		if _, held := start(c.boot); held != c.want {
 			t.Errorf("start %d holds %q, want %q", i, held, c.want)
+		}
+	}
+}
+
+func TestRightsThatALaterBootIgnores(t *testing.T) {
+	peer := func(p *tarnv1.Peer) *tarnv1.Assignment { return &tarnv1.Assignment{Peers: []*tarnv1.Peer{p}} }
+	for id, c := range map[string]struct {
+		as    *tarnv1.Assignment
+		lasts bool
+	}{
+		"alone":     {&tarnv1.Assignment{}, true},
+		"off-site":  {peer(&tarnv1.Peer{HostId: "box", Offsite: true}), true},
+		"local":     {peer(&tarnv1.Peer{HostId: "own"}), true},
+		"at home":   {peer(&tarnv1.Peer{HostId: "other"}), false},
+		"formerly":  {&tarnv1.Assignment{}, false},
+		"reverting": {&tarnv1.Assignment{Reverting: true}, false},
+	} {
+		s := &savedRights{dir: t.TempDir(), machine: "one", files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
+		s.cfg = conf.Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
+		s.copied.host, s.copied.saved = "own", map[string]bool{"formerly": true}
+		right := lease.Right{Standing: true, Terms: lease.Terms{AfterBoot: true}}
+		right.ReplicaID, c.as.ReplicaId, c.as.Pool = id, id, "tank"
+		if err := s.write(right, c.as); err != nil {
+			t.Fatal(err)
+		}
+		s.machine = "two"
+		if _, lasts := s.read(id); lasts != c.lasts {
+			t.Errorf("%s: lasts %t", id, lasts)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"errors"
@@ -95,7 +95,7 @@ func (s *savedRights) beforeStream(as *tarnv1.Assignment) error {
 }
 
 // Authorize implements stream.Config.Authorize.
-func (l *hostLease) Authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
+func (l *Holder) Authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
 	grant, err := l.replicas.Authorize(peerHostID, shareID, replicaID)
 	if err == nil {
 		err = l.saved.beforeStream(l.replicas.Assignment(replicaID))

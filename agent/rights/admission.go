@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"cmp"
@@ -16,7 +16,7 @@ import (
 
 // EndStandingIfRejected ends the standing rights and all pledging if err shows that the control plane has rejected this
 // agent: the host was removed or revoked, or another machine is registered as this host.
-func (l *hostLease) EndStandingIfRejected(ctx context.Context, err error) {
+func (l *Holder) EndStandingIfRejected(ctx context.Context, err error) {
 	_, follower := client.Detail[*tarnv1.NotLeader](err)
 	switch code := connect.CodeOf(err); {
 	case err == nil:
@@ -30,7 +30,7 @@ func (l *hostLease) EndStandingIfRejected(ctx context.Context, err error) {
 	case code == connect.CodeFailedPrecondition:
 		l.pledger.setRejected(true)
 		l.refused.CompareAndSwap(nil, new(time.Now()))
-		if l.refusedForGood() || slices.ContainsFunc(l.Rights(false), func(r lease.Right) bool { return !r.Terms.AfterBoot }) {
+		if l.RefusedForGood() || slices.ContainsFunc(l.Rights(false), func(r lease.Right) bool { return !r.Terms.AfterBoot }) {
 			l.endRights(ctx)
 		}
 	default:
@@ -39,7 +39,7 @@ func (l *hostLease) EndStandingIfRejected(ctx context.Context, err error) {
 }
 
 // TurnAwayIfRevoked ends all rights if err shows that the host's identity is revoked.
-func (l *hostLease) TurnAwayIfRevoked(ctx context.Context, err error) {
+func (l *Holder) TurnAwayIfRevoked(ctx context.Context, err error) {
 	if isRevoked(err) {
 		l.turnAway(ctx)
 	}
@@ -52,26 +52,26 @@ func isRevoked(err error) bool {
 }
 
 // turnAway takes a node's final refusal. The agent then has no rights and resumes no work, until a leader admits it.
-func (l *hostLease) turnAway(ctx context.Context) {
+func (l *Holder) turnAway(ctx context.Context) {
 	l.turnedAway.Store(true)
 	l.pledger.setRejected(true)
 	l.endRights(ctx)
 }
 
-func (l *hostLease) endRights(ctx context.Context) {
+func (l *Holder) endRights(ctx context.Context) {
 	l.EndStanding(ctx)
 	l.DropDormant()
 	l.SaveSoon()
 }
 
-// refusedForGood reports whether the refusals are more than the wait after a boot, which each leader begins anew.
-func (l *hostLease) refusedForGood() bool {
+// RefusedForGood reports whether the refusals are more than the wait after a boot, which each leader begins anew.
+func (l *Holder) RefusedForGood() bool {
 	since := l.refused.Load()
 	return l.turnedAway.Load() || since != nil && (l.renewed.Load() != nil || time.Since(*since) > l.longestWait())
 }
 
 // longestWait is the longest time for which a leader refuses a host that it then admits.
-func (l *hostLease) longestWait() time.Duration { return 4*l.cfg.Lease.Duration + loop.LongestBackoff }
+func (l *Holder) longestWait() time.Duration { return 4*l.cfg.Lease.Duration + loop.LongestBackoff }
 
 // endedRenewal is the outcome of asking all nodes to renew a certificate that has ended.
 type endedRenewal struct {
@@ -81,9 +81,9 @@ type endedRenewal struct {
 	deniedSince time.Time
 }
 
-// noteEndedRenewal takes the answers of the nodes to the renewal of an ended certificate, with which no other call gets
+// NoteEndedRenewal takes the answers of the nodes to the renewal of an ended certificate, with which no other call gets
 // through. A new leader denies it for a moment, and one before 0.8 does not say which denials are final.
-func (l *hostLease) noteEndedRenewal(ctx context.Context, answers []error) {
+func (l *Holder) NoteEndedRenewal(ctx context.Context, answers []error) {
 	denies := func(err error) bool { return connect.CodeOf(err) == connect.CodePermissionDenied }
 	renewed := slices.Contains(answers, nil)
 	now := &endedRenewal{at: time.Now(), answered: renewed || slices.ContainsFunc(answers, connect.IsWireError)}
@@ -99,9 +99,9 @@ func (l *hostLease) noteEndedRenewal(ctx context.Context, answers []error) {
 	}
 }
 
-// isAlone reports whether the rights of an earlier boot may be used: no leader has refused this agent, and no node that could
+// IsAlone reports whether the rights of an earlier boot may be used: no leader has refused this agent, and no node that could
 // refuse it is answering the renewal of its certificate. No silence counts that is from before notBefore.
-func (l *hostLease) isAlone(notBefore, certificateEnds time.Time) bool {
+func (l *Holder) IsAlone(notBefore, certificateEnds time.Time) bool {
 	last := l.endedRenewal.Load()
 	switch {
 	case l.Rejected() || time.Now().Before(notBefore):
@@ -113,13 +113,13 @@ func (l *hostLease) isAlone(notBefore, certificateEnds time.Time) bool {
 }
 
 // TurnedAway reports whether a node has refused this agent for good, and no leader has admitted it since.
-func (l *hostLease) TurnedAway() bool { return l.turnedAway.Load() }
+func (l *Holder) TurnedAway() bool { return l.turnedAway.Load() }
 
 // Rejected reports whether the leader's last answer was a refusal, which may be temporary.
-func (l *hostLease) Rejected() bool { return l.pledger.isRejected() }
+func (l *Holder) Rejected() bool { return l.pledger.isRejected() }
 
 // WithoutLeader returns the time since a leader last answered, or since the agent's start. It is 0 while one answers.
-func (l *hostLease) WithoutLeader() time.Duration {
+func (l *Holder) WithoutLeader() time.Duration {
 	silence := time.Since(*cmp.Or(l.renewed.Load(), &l.pledger.started))
 	if silence <= l.cfg.Lease.Renew*3/2 || l.refused.Load() != nil {
 		return 0

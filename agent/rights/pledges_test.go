@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"testing"

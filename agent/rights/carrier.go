@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/endpoint"
 	"tarn/agent/netns"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -26,7 +27,7 @@ type carrierLook struct {
 }
 
 // lost reports whether the clients of as are known to be cut off. An answer lags behind by one question.
-func (c *carriers) lost(cfg *Config, as *tarnv1.Assignment) bool {
+func (c *carriers) lost(cfg *conf.Config, as *tarnv1.Assignment) bool {
 	last := c.last.Load()
 	if (last == nil || time.Since(last.at) >= cfg.Lease.Renew/2) && c.looking.CompareAndSwap(false, true) {
 		go c.look()
@@ -54,7 +55,7 @@ func (c *carriers) look() {
 
 // exportAddress returns the host's address in export paths. If those have a name, it returns that of export.listen,
 // which may be invalid or unspecified. The name is not looked up: the resolver may be behind the dead link.
-func exportAddress(cfg *Config) netip.Addr {
+func exportAddress(cfg *conf.Config) netip.Addr {
 	address, err := netip.ParseAddr(cfg.ExportHost)
 	if err != nil {
 		listen, _ := netip.ParseAddrPort(cfg.Export.Listen)

@@ -1,4 +1,4 @@
-package agent
+package rights
 
 import (
 	"cmp"
@@ -18,6 +18,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/conf"
 	"tarn/agent/lease"
 	"tarn/agent/saved"
 	"tarn/internal/durable"
@@ -41,8 +42,8 @@ type savedRight struct {
 type savedRights struct {
 	dir, machine string
 	keeper       *lease.Keeper
-	cfg          Config
-	replicas     leasedReplicas
+	cfg          conf.Config
+	replicas     Replicas
 	changed      loop.Signal // rights or assignments may have changed
 	log          *slog.Logger
 	// versions has PledgeReport.versions by replica. confirmed is called with a replica for which they, or its
@@ -59,7 +60,7 @@ type savedRights struct {
 // savePause collects changes into one write.
 const savePause = 100 * time.Millisecond
 
-func newSavedRights(c leaseConfig, keeper *lease.Keeper) (*savedRights, error) {
+func newSavedRights(c Config, keeper *lease.Keeper) (*savedRights, error) {
 	changed := loop.NewSignal()
 	s := &savedRights{
 		dir:       filepath.Join(c.Host.DataDir, rightsDir),
@@ -78,19 +79,19 @@ func newSavedRights(c leaseConfig, keeper *lease.Keeper) (*savedRights, error) {
 }
 
 // Resumed returns the assignments whose rights the previous agent of this boot has saved.
-func (l *hostLease) Resumed() []*tarnv1.Assignment { return l.resumed }
+func (l *Holder) Resumed() []*tarnv1.Assignment { return l.resumed }
 
 // UseDormant resumes the rights from an earlier boot, and returns their assignments.
-func (l *hostLease) UseDormant() []*tarnv1.Assignment { return l.saved.wake(true) }
+func (l *Holder) UseDormant() []*tarnv1.Assignment { return l.saved.wake(true) }
 
 // DropDormant gives up the rights from an earlier boot.
-func (l *hostLease) DropDormant() { l.saved.wake(false) }
+func (l *Holder) DropDormant() { l.saved.wake(false) }
 
 // SaveSoon makes Run compare the files with the rights.
-func (l *hostLease) SaveSoon() { l.saved.saveSoon() }
+func (l *Holder) SaveSoon() { l.saved.saveSoon() }
 
 // Save writes the rights for the next agent, with the leases if that starts at once.
-func (l *hostLease) Save(leases bool) error { return l.saved.save(leases) }
+func (l *Holder) Save(leases bool) error { return l.saved.save(leases) }
 
 // rightFile describes a file in rightsDir.
 type rightFile struct {

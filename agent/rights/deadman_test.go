@@ -1,0 +1,46 @@
+package rights
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tarn/agent/conf"
+	"tarn/agent/lease"
+	"tarn/metrics"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// TestFenceClassNoneClaimsNothing: the helper is there all the same.
+func TestFenceClassNoneClaimsNothing(t *testing.T) {
+	cfg := conf.Config{Fence: conf.FenceConfig{Class: conf.ClassNone}}.Defaults().Fence
+	l := &Holder{cfg: conf.Config{Fence: cfg}, deadman: &lease.Deadman{}}
+	if class, trouble := l.enforcedBy(); class != tarnv1.FenceClass_FENCE_CLASS_NONE || trouble != "" || l.Class() != class {
+		t.Errorf("class %v, trouble %q", class, trouble)
+	}
+}
+
+func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		deadman, _ := lease.NewDeadman(lease.DeadmanConfig{Command: []string{"unused"}})
+		l := &Holder{
+			cfg: conf.Config{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
+			count: metrics.NewAgent(prometheus.NewRegistry()).CountFence,
+		}
+		target := lease.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}
+		deadman.Inherit([]lease.Armed{{Target: target, Deadline: 1}})
+		if l.fenced(target, errors.New("busy")); !l.fenceFailure().GetLasts() || l.fenceFailure().GetError() != "busy" {
+			t.Errorf("at first: %v", l.fenceFailure())
+		}
+		if deadman.Disarm(target); l.fenceFailure() == nil || l.fenceFailure().GetLasts() {
+			t.Errorf("after its end: %v", l.fenceFailure())
+		}
+		if time.Sleep(25 * time.Hour); l.fenceFailure() != nil {
+			t.Errorf("a day later: %v", l.fenceFailure())
+		}
+	})
+}
