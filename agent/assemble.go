@@ -116,7 +116,8 @@ func (s signals) poolsMoved() {
 	s.register.Send()
 }
 
-// poolLost lets the running lease ask the pools, which are made after it: they leave only leased datasets mounted.
+// poolLost closes the one circle among the parts: the pools ask the lease which datasets may stay mounted, and so are
+// made after it. The lease calls poolLost only while it runs.
 func (a *Agent) poolLost(name string) bool { return a.pools.lost(name) }
 
 func (a *Agent) newLease(former []*tarnv1.Assignment) (*rights.Holder, error) {

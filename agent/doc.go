@@ -1,13 +1,12 @@
-// Package agent is the daemon that runs on a storage host.
+// Package agent is the daemon of a storage host. It needs no root if the host has a helper.
 //
-// It registers the host's pools, polls its assignments, runs one replicate.Worker per assigned
-// replica, reports their state, holds the lease without which nothing is writable, serves streams to
-// other agents, gossips, and exposes metrics. It is level-triggered: it compares the full set of
-// assignments with the running workers.
+// It registers the host, polls its assignments, runs a worker for each assigned replica, reports their state, and
+// serves streams to other agents. It is level-triggered: it compares the assignments with the running workers.
+// assemble.go shows its parts, and run.go the order in which they start and end.
 //
-// It may import its own sub-packages, zfs, metrics, proto, and the agent-facing packages of the
-// control plane: client, identity and gossip.
+// The host's other programs are the packages helper, deadman and rootcmd. It imports none of them. Of the control
+// plane, it and its parts import only client, identity and gossip.
 //
-// It guarantees that a starting host serves no writes until it has a lease, that it never destroys an
-// unassigned dataset, and that no share is writable when Run returns (except with ErrRestart).
+// A starting host serves no write without a right, and an unassigned dataset is destroyed only on an order to purge it.
+// When Run returns nil, no share is exported writable, except after ErrRestart.
 package agent

@@ -68,9 +68,14 @@ var arrows = map[string][]string{
 		"agent/conf", "agent/hostparts", "agent/export", "agent/home", "agent/inventory", "agent/naming", "agent/offsite",
 		"agent/place", "zfs", "proto/tarn/v1",
 	},
-	"agent": {"agent/conf", "agent/hostparts", "agent/workers", "agent/cloneguard", "agent/ring", "agent/survey", "agent/inquiry", "agent/saved", "agent/rights",
-		"agent/adoption", "agent/divergent", "agent/inventory", "agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/mirror", "agent/naming", "agent/netns", "agent/properties", "controlplane/gossip", "agent/keys", "agent/lease", "agent/offsite", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
-		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
+	"agent": {
+		"agent/conf", "agent/hostparts",
+		"agent/cloneguard", "agent/inquiry", "agent/rights", "agent/ring", "agent/saved", "agent/survey", "agent/workers",
+		"agent/assigned", "agent/cadence", "agent/divergent", "agent/endpoint", "agent/export", "agent/home",
+		"agent/inventory", "agent/keys", "agent/lease", "agent/mirror", "agent/offsite", "agent/place", "agent/pools",
+		"agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
+		"controlplane/identity", "metrics", "zfs", "proto/tarn/v1",
+	},
 	// Parts of the daemon.
 	"agent/workers/workerstest": {"proto/tarn/v1"},
 	"agent/workers": {

@@ -91,7 +91,7 @@ func (q *Queue) next() *tarnv1.Inquiry {
 	return i
 }
 
-// Take removes and returns the answers for the next report. The caller must then call sent or notSent.
+// Take removes and returns the answers for the next report. The caller must then call Sent or NotSent.
 func (q *Queue) Take() []*tarnv1.InquiryAnswer {
 	q.mu.Lock()
 	defer q.mu.Unlock()

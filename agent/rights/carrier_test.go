@@ -20,7 +20,8 @@ func frontIsUnplugged() (netns.Unplugged, error) {
 }
 
 func twoLinks(exportHost string) *conf.Config {
-	cfg := &conf.Config{ExportHost: exportHost, Interfaces: []endpoint.Interface{{Name: "eth0", Tags: []string{"front"}}, {Name: "eth1", Tags: []string{"back"}}}}
+	links := []endpoint.Interface{{Name: "eth0", Tags: []string{"front"}}, {Name: "eth1", Tags: []string{"back"}}}
+	cfg := &conf.Config{ExportHost: exportHost, Interfaces: links}
 	cfg.Lease.Renew, cfg.Lease.Duration = 2*time.Second, 10*time.Second
 	return cfg
 }

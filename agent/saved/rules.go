@@ -13,7 +13,7 @@ import (
 // Rules knows which access rules a restart could bring back from a set of files. A denial is not reported as applied
 // while it could be undone in that way. The zero value has no rules. Safe for concurrent use.
 type Rules struct {
-	// awaited, if set, is sent when a report waits for the files.
+	// Awaited, if set, is sent when a report waits for the files.
 	Awaited loop.Signal
 
 	mu       sync.Mutex

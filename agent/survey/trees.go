@@ -42,7 +42,7 @@ type Trees struct {
 	places  home.Places
 	poolOf  func(dataset string) *inventory.Pool
 	wake    loop.Signal
-	// The maps belong to run.
+	// The maps belong to Run.
 	created tree.CreationTimes
 	last    map[string]lastSurvey // by the replica of the group's share
 	walked  walks
