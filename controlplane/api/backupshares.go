@@ -12,6 +12,7 @@ import (
 	"tarn/internal/cause"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -36,11 +37,11 @@ func (c *core) secretsIn(ctx context.Context, v *raftfsm.View, hostID, dataset s
 func (c *core) checkOffsiteBackup(ctx context.Context, v *raftfsm.View, req *tarnv1.CreateReplicaRequest) error {
 	share, _ := v.Share(req.GetShareId())
 	source, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
-	if target, _ := hostByRef(v, hostPart(req.GetOnlyHost())); !target.GetOffsite() || !raftfsm.IsBackup(share) {
+	if target, _ := hostByRef(v, hostpool.Host(req.GetOnlyHost())); !target.GetOffsite() || !raftfsm.IsBackup(share) {
 		return nil
 	}
 	if why := c.secretsIn(ctx, v, source.GetHostId(), source.GetDataset(), share.GetTree()); why != "" {
-		return gate.Refused(cause.Unsupported, "share_id", "%s: %s", hostPart(source.GetHost()), why)
+		return gate.Refused(cause.Unsupported, "share_id", "%s: %s", hostpool.Host(source.GetHost()), why)
 	}
 	return nil
 }
@@ -54,7 +55,7 @@ func backupClone(who gate.Caller, req *tarnv1.CreateShareRequest, h *history) (*
 		return nil, gate.Refused(cause.Unsupported, "from_share_id", "a backup is cloned one file system at a time: `tarn group show %s` lists them, and `tarn recover` brings the whole tree", h.share.GetId())
 	case i >= 0:
 		return nil, gate.Refused(cause.Unsupported, "from_share_id", "it is a volume; as root on %s, `tarn file device %s --at %s` gives its state a device",
-			hostPart(h.replicas[i].GetHost()), display.ShellWord(h.replicas[i].GetDataset()), stamp(h.at))
+			hostpool.Host(h.replicas[i].GetHost()), display.ShellWord(h.replicas[i].GetDataset()), stamp(h.at))
 	case len(h.replicas) == 0:
 		return nil, gate.Refused(cause.NoPlace, "availability_zone", "the backup has no copy there, and its source gets no clone; `tarn replica list --share %s` shows the copies", h.share.GetId())
 	}

@@ -10,6 +10,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
 	"tarn/internal/cause"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -44,7 +45,7 @@ func (c *containerCheck) beforeStop(ctx context.Context, v *raftfsm.View, r *tar
 		return gate.Refused(cause.InUse, "id", "nothing was changed: the share is mounted in containers or services on its host; ask the operator to stop them")
 	}
 	return gate.Refused(cause.InUse, "id", "nothing was changed: the share is mounted in containers or services on %s, by %s. %s",
-		hostPart(r.GetHost()), strings.Join(c.unbound, ", "), reconcile.AdviceOnContainers)
+		hostpool.Host(r.GetHost()), strings.Join(c.unbound, ", "), reconcile.AdviceOnContainers)
 }
 
 // beforeDeletion is beforeStop for a replica in place. Other replicas are not for local programs, and are deleted by the

@@ -2,10 +2,10 @@ package api
 
 import (
 	"slices"
-	"strings"
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -15,7 +15,7 @@ import (
 // learn which hosts exist.
 func checkFilters(v *raftfsm.View, who gate.Caller, host, zone string) error {
 	if host != "" && who.IsOperator() {
-		if _, err := hostByRef(v, hostPart(host)); err != nil {
+		if _, err := hostByRef(v, hostpool.Host(host)); err != nil {
 			return err
 		}
 	}
@@ -33,8 +33,8 @@ func checkFilters(v *raftfsm.View, who gate.Caller, host, zone string) error {
 // onHost reports whether place, a host@backend#pool on the host hostID, matches the filter asked. The
 // filter may be empty, the full name, host#pool, or the host's name or id.
 func onHost(place, hostID, asked string) bool {
-	_, pool, _ := strings.Cut(place, "#")
-	return asked == "" || asked == place || asked == hostPart(place) || asked == hostID || asked == hostPart(place)+"#"+pool
+	host, pool := hostpool.Cut(place)
+	return slices.Contains([]string{"", place, host, hostID, host + "#" + pool}, asked)
 }
 
 // zonesOf returns the zones of a host's pools, or the host's own zone if it has no pools.

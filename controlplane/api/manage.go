@@ -8,6 +8,7 @@ import (
 	"tarn/controlplane/schedule"
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -95,17 +96,16 @@ func placeOf(v *raftfsm.View, field, ref, dataset string) (string, error) {
 		return ref, nil
 	}
 	pool, _, _ := strings.Cut(dataset, "/")
-	name, named, _ := strings.Cut(ref, "#")
-	if named != "" && named != pool {
-		return "", gate.Invalid(field, "names pool %q, but dataset %s is on pool %q", named, dataset, pool)
+	named := hostpool.Parse(ref)
+	if named.Pool != "" && named.Pool != pool {
+		return "", gate.Invalid(field, "names pool %q, but dataset %s is on pool %q", named.Pool, dataset, pool)
 	}
-	name, backend, _ := strings.Cut(name, "@")
-	h, err := hostByRef(v, name)
+	h, err := hostByRef(v, named.Host)
 	if err != nil {
 		return "", err
 	}
-	if backend != "" && backend != h.GetBackend() {
-		return "", gate.Invalid(field, "names backend %q, host %s has %q", backend, h.GetName(), h.GetBackend())
+	if named.Backend != "" && named.Backend != h.GetBackend() {
+		return "", gate.Invalid(field, "names backend %q, host %s has %q", named.Backend, h.GetName(), h.GetBackend())
 	}
 	var pools []string
 	for _, p := range h.GetPools() {

@@ -13,6 +13,7 @@ import (
 	"tarn/controlplane/schedule"
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -37,7 +38,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 		KeepCopy: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
 	}, req.GetMaxWait())
 	found := out.GetFinding()
-	if host, _ := hostByRef(v, hostPart(out.GetHost())); found != nil && found.GetObstacle() == "" && req.GetOffsite() {
+	if host, _ := hostByRef(v, hostpool.Host(out.GetHost())); found != nil && found.GetObstacle() == "" && req.GetOffsite() {
 		found.Obstacle = s.secretsIn(ctx, v, host.GetId(), m.GetDataset(), m.GetTree())
 	}
 	if found != nil && req.GetOwnPaths() && found.GetPath() == found.GetMountpoint() {

@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -13,6 +12,7 @@ import (
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/recovery"
 	"tarn/internal/cause"
+	"tarn/internal/hostpool"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -79,7 +79,7 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 
 // upHost returns the host and the pool of HOST or HOST#POOL, if that host is up.
 func upHost(v *raftfsm.View, place string) (*tarnv1.Host, string, error) {
-	name, pool, _ := strings.Cut(place, "#")
+	name, pool := hostpool.Cut(place)
 	host, err := hostByRef(v, name)
 	if err == nil && host.GetState() != tarnv1.HostState_HOST_STATE_UP {
 		err = gate.Refused(cause.NotReported, "", "host %s is not up yet: `tarn doctor` there says why", name)
@@ -151,8 +151,7 @@ func (c *core) heldOrdersOf(v *raftfsm.View, who gate.Caller, shareID string) (a
 // settingsAt returns Replica.offsite for a new replica at place, which may name a host and a pool. A second replica on
 // a host is a local copy if its share is in place, or if it is given such settings.
 func settingsAt(v *raftfsm.View, share *tarnv1.Share, place string, asked *tarnv1.Offsite) *tarnv1.Offsite {
-	name, pool, _ := strings.Cut(place, "#")
-	name, _, _ = strings.Cut(name, "@")
+	name, pool := hostpool.Cut(place)
 	h, _ := hostByRef(v, name) // the scheduler reports an unknown host
 	local := v.FitsLocalCopy(share, h.GetId(), pool) && (asked != nil || share.GetInPlace() || share.GetTree() != nil)
 	if asked == nil && !local {
@@ -164,8 +163,7 @@ func settingsAt(v *raftfsm.View, share *tarnv1.Share, place string, asked *tarnv
 // orphanFor returns the replica id of the orphan that a new off-site copy goes on from, or "".
 func (s *replicas) orphanFor(req *tarnv1.CreateReplicaRequest) string {
 	v := s.State.View()
-	name, pool, _ := strings.Cut(req.GetOnlyHost(), "#")
-	name, _, _ = strings.Cut(name, "@")
+	name, pool := hostpool.Cut(req.GetOnlyHost())
 	h, _ := hostByRef(v, name) // the scheduler reports an unknown host
 	share, _ := v.Share(req.GetShareId())
 	seen, ok := s.Soft.Host(h.GetId())

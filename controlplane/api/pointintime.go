@@ -16,6 +16,7 @@ import (
 	"tarn/internal/cause"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -92,7 +93,7 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	share.Origin.Guid, share.Origin.TakenAt = state.GetGuid(), state.GetTakenAt()
 	holder := holderFor(v, h, state)
 	if root := holder.answer.GetLockedRoot(); root != "" {
-		return nil, nil, gate.Refused(cause.NeedsKey, "from_share_id", "the copy is encrypted, and its clone needs the key: run `zfs load-key %s` on %s", display.ShellWord(root), hostPart(holder.GetHost()))
+		return nil, nil, gate.Refused(cause.NeedsKey, "from_share_id", "the copy is encrypted, and its clone needs the key: run `zfs load-key %s` on %s", display.ShellWord(root), hostpool.Host(holder.GetHost()))
 	}
 	place.OnlyHost, place.InPlace = holder.GetHost(), true
 	place.SnapshotPools = []schedule.PoolRef{{HostID: holder.GetHostId(), Pool: holder.GetPool()}}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -193,11 +192,4 @@ func nothingToCancel(f *tarnv1.Fencing) error {
 		text += "; the last one is complete: promote the former active replica to go back"
 	}
 	return &raftfsm.Error{Code: raftfsm.FailedPrecondition, Reason: cause.Ended, Message: text}
-}
-
-// hostPart returns the host of host@backend#pool.
-func hostPart(full string) string {
-	host, _, _ := strings.Cut(full, "#")
-	host, _, _ = strings.Cut(host, "@")
-	return host
 }

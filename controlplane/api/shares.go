@@ -16,6 +16,7 @@ import (
 	"tarn/controlplane/schedule"
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -319,7 +320,7 @@ func (s *shares) checkRevertKeys(v *raftfsm.View, who gate.Caller, share *tarnv1
 		}
 		next := "ask the operator to put its key file on its host"
 		if who.IsOperator() {
-			next = "put its key into " + seen.GetKeyFile() + " on host " + hostPart(owner.GetHost())
+			next = "put its key into " + seen.GetKeyFile() + " on host " + hostpool.Host(owner.GetHost())
 		}
 		return gate.Refused(cause.NeedsKey, "id", "share %s is encrypted, and would stay locked after a revert; nothing was changed: %s, and repeat the command", problem.QuotedName(m), next)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -113,7 +114,7 @@ func mentions(v *raftfsm.View, who gate.Caller, s *tarnv1.Share, search string) 
 			words = append(words, r.GetAvailabilityZone())
 		}
 		if who.IsOperator() {
-			words = append(words, hostPart(r.GetHost()))
+			words = append(words, hostpool.Host(r.GetHost()))
 		}
 	}
 	return slices.ContainsFunc(words, func(word string) bool { return strings.Contains(strings.ToLower(word), search) })

@@ -13,6 +13,7 @@ import (
 	"tarn/controlplane/reconcile"
 	"tarn/internal/cause"
 	"tarn/internal/display"
+	"tarn/internal/hostpool"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -108,7 +109,7 @@ func (s *replicas) findAdoptable(v *raftfsm.View, replicaID string) (*tarnv1.Unk
 	}
 	if _, ok := v.Share(u.GetShareId()); !ok && !u.GetPrimary() {
 		return nil, gate.Refused(cause.NotFound, "replica_id", "its share %s does not exist any more, or is another cluster's: `tarn recover %s --from %s` brings the data back",
-			u.GetShareId(), display.ShellWord(u.GetDataset()), hostPart(withHostName(v, u).GetHost()))
+			u.GetShareId(), display.ShellWord(u.GetDataset()), hostpool.Host(withHostName(v, u).GetHost()))
 	} else if !ok {
 		return nil, gate.Refused(cause.NotFound, "replica_id", "its share %s does not exist any more: purge the data, or adopt them as a new share: rename dataset %s on its host, remove its tarn: properties, and `tarn share manage` it",
 			u.GetShareId(), u.GetDataset())

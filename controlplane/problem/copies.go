@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"tarn/controlplane/assignment"
@@ -12,6 +11,7 @@ import (
 	"tarn/controlplane/schedule"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -92,7 +92,7 @@ func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarn
 		f.command = "tarn group show " + s.GetGroupId()
 		t.addProblem(f, "%s has no copy: it gets one beside each copy of its group. Run `%s` to see them.", t.shareText(s), f.command)
 	case s.GetWantedCopy() != nil && t.Who.IsOperator():
-		host, _, _ := strings.Cut(owner.GetHost(), "@")
+		host := hostpool.Host(owner.GetHost())
 		f.command = fmt.Sprintf("tarn replicate %s --from %s --to %s", display.ShellWord(cmp.Or(owner.GetContainer(), owner.GetDataset(), owner.GetManagedFrom())),
 			display.ShellWord(host), display.ShellWord(s.GetWantedCopy().GetToHost()))
 		if s.GetTree() != nil {

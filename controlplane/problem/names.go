@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"tarn/controlplane/gate"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -36,7 +37,7 @@ func (t *tally) shareRef(s *tarnv1.Share) string {
 // replicaRef is shareRef for a replica: SHARE/HOST for operators, SHARE/ZONE for others, or else its id.
 func (t *tally) replicaRef(s *tarnv1.Share, r *tarnv1.Replica) string {
 	hostOf := func(r *tarnv1.Replica) string {
-		host, _, _ := strings.Cut(r.GetHost(), "@")
+		host := hostpool.Host(r.GetHost())
 		return host
 	}
 	place := r.GetAvailabilityZone()

@@ -10,6 +10,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/internal/cause"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -36,17 +37,10 @@ func FindReplacement(ctx context.Context, api *client.Client, old, by string) (r
 	return r, nil
 }
 
-// cutPool splits HOST, HOST#POOL or Manila's HOST@BACKEND#POOL into host and pool.
-func cutPool(ref string) (host, pool string) {
-	host, pool, _ = strings.Cut(ref, "#")
-	host, _, _ = strings.Cut(host, "@")
-	return host, pool
-}
-
 // hostAndPool returns the host that ref names, and checks that it uses the named pool. pool is "" if
 // ref names no pool.
 func hostAndPool(ctx context.Context, api *client.Client, ref string) (h *tarnv1.Host, pool string, err error) {
-	name, pool := cutPool(ref)
+	name, pool := hostpool.Cut(ref)
 	if h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name}); err != nil || pool == "" || poolOf(h, pool) != nil {
 		return h, pool, err
 	}

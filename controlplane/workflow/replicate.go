@@ -13,6 +13,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -120,7 +121,7 @@ func (r *replication) findHosts(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	name, _ := cutPool(r.req.GetFromHost())
+	name := hostpool.Host(r.req.GetFromHost())
 	if (name == r.to.GetName() || name == r.to.GetId() || name == "" && len(all.GetHosts()) == 1) && !r.to.GetOffsite() {
 		return r.chooseSecondPool()
 	}
@@ -186,7 +187,7 @@ func (r *replication) checkKind(s *tarnv1.Share) error {
 // resume fills the request's gaps from that of an interrupted call for the same target.
 func (r *replication) resume(s *tarnv1.Share) {
 	w, policy := s.GetWantedCopy(), s.GetExtraSpecs()[extraspec.KeepKey]
-	host, pool := cutPool(w.GetToHost())
+	host, pool := hostpool.Cut(w.GetToHost())
 	if host != r.to.GetName() || r.pool != "" && r.pool != pool {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -59,15 +60,13 @@ type Placed interface {
 // Place returns the name of a replica's host, or its zone if the host is not visible, as used in
 // SHARE/HOST and SHARE/ZONE.
 func Place(r Placed) string {
-	host, _, _ := strings.Cut(r.GetHost(), "@")
-	return cmp.Or(host, r.GetAvailabilityZone())
+	return cmp.Or(hostpool.Host(r.GetHost()), r.GetAvailabilityZone())
 }
 
 // PlaceAmong returns the Place of one of a share's replicas, as HOST#POOL if another one is on the same host.
 func PlaceAmong[R Placed](r R, all []R) string {
-	_, pool, _ := strings.Cut(r.GetHost(), "#")
 	if slices.ContainsFunc(all, func(other R) bool { return Place(other) == Place(r) && other.GetHost() != r.GetHost() }) {
-		return Place(r) + "#" + pool
+		return Place(r) + "#" + hostpool.Parse(r.GetHost()).Pool
 	}
 	return Place(r)
 }

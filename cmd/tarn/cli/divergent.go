@@ -13,6 +13,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -318,7 +319,7 @@ func (c *divergentPurge) awaitPurged(ctx context.Context, a *app, purged *tarnv1
 		}
 		// Only the host knows the copies of a deleted replica. While the host has not reported, an
 		// empty list proves nothing.
-		host, _, _ := strings.Cut(purged.GetHost(), "@")
+		host := hostpool.Host(purged.GetHost())
 		if silent := found.GetSilentHosts(); slices.Contains(silent, host) || host == "" && len(silent) > 0 {
 			return progress{text: "not told yet what they have: " + strings.Join(silent, ", "), fraction: -1}, nil
 		}

@@ -9,6 +9,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -73,11 +74,11 @@ func (a *app) leavesEncryptedPools(ctx context.Context, s *tarnv1.Share, to, int
 	if !extraspec.ReliesOnPool(s, from, owner.GetPool()) {
 		return false
 	}
-	name, pool, _ := strings.Cut(to, "#")
+	name, pool := hostpool.Cut(to)
 	if into != "" {
 		pool, _, _ = strings.Cut(into, "/")
 	}
-	if name, _, _ = strings.Cut(name, "@"); name != "" {
+	if name != "" {
 		h, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name})
 		return err == nil && !extraspec.PoolCan(h, pool, extraspec.EncryptsCapability)
 	}

@@ -16,6 +16,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -105,8 +106,7 @@ func isAway(r *tarnv1.Replica) bool {
 
 // placeOf returns the host of host@backend#pool, or the zone for a caller who sees no hosts.
 func placeOf(fullName, zone string) string {
-	host, _, _ := strings.Cut(fullName, "@")
-	return cmp.Or(host, zone)
+	return cmp.Or(hostpool.Host(fullName), zone)
 }
 
 func copyText(r *tarnv1.Replica, all []*tarnv1.Replica) string {

@@ -21,6 +21,7 @@ import (
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -100,7 +101,7 @@ var storedView = view[*tarnv1.LeftCopy]{
 // list prints the copies of the host or pool.
 func (c *recoverCmd) list(ctx context.Context, a *app) error {
 	own, _ := conf.Load(install.AgentFile)
-	from, _, _ := strings.Cut(c.From, "#")
+	from := hostpool.Host(c.From)
 	plan, err := a.planRecovery(ctx, &tarnv1.RecoverSharesRequest{FromHost: c.From, ToHost: cmp.Or(c.To, own.Name, from), List: true})
 	if err != nil {
 		return err
@@ -144,7 +145,7 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	if err != nil {
 		return err
 	}
-	host, _, _ := strings.Cut(req.GetToHost(), "#")
+	host := hostpool.Host(req.GetToHost())
 	here := host == own.Name && os.Geteuid() == 0
 	if err := c.checkPool(plan, here); err != nil {
 		return err
@@ -219,7 +220,7 @@ func hasFormerHosts(s *tarnv1.RecoveredShare) bool {
 func givenUpHosts(plan *tarnv1.Recovery) (names []string) {
 	for _, s := range plan.GetShares() {
 		for _, place := range s.GetGivenUp() {
-			name, _, _ := strings.Cut(place, "#")
+			name := hostpool.Host(place)
 			names = append(names, name)
 		}
 	}
@@ -239,7 +240,7 @@ func (c *recoverFlags) begin(ctx context.Context, a *app, own conf.Config, req *
 	if err := a.Confirm(ctx, c.Yes, "%s", question); err != nil {
 		return nil, err
 	}
-	host, _, _ := strings.Cut(req.GetToHost(), "#")
+	host := hostpool.Host(req.GetToHost())
 	for _, s := range plan.GetShares() {
 		if s.GetGroup() && len(s.GetRecorded()) == 0 && s.GetObstacle() == "" && host == own.Name && os.Geteuid() == 0 {
 			if err := rootcmd.HandNewTree(own, s.GetDataset(), treePath(s)); err != nil {

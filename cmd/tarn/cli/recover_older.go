@@ -5,12 +5,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"connectrpc.com/connect"
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/workflow"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -52,7 +52,7 @@ func (c *offsiteRecover) recoverNewest(ctx context.Context, a *app, to string) e
 
 // findLost returns the replica of each lost share or group on the off-site host, and a plan with those shares.
 func (c *offsiteRecover) findLost(ctx context.Context, a *app, to string) (lost []*tarnv1.Replica, plan *tarnv1.Recovery, err error) {
-	name, pool, _ := strings.Cut(c.From, "#")
+	name, pool := hostpool.Cut(c.From)
 	host, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name})
 	if err != nil {
 		return nil, nil, err

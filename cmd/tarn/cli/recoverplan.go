@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -89,7 +90,7 @@ func printNewerCopies(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.R
 
 // printLeft names each copy that a recovery leaves behind, with the command that brings it.
 func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) {
-	host, _, _ := strings.Cut(req.GetFromHost(), "#")
+	host := hostpool.Host(req.GetFromHost())
 	for _, c := range plan.GetLeft() {
 		if c.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY && c.GetMissing() {
 			fmt.Fprintf(w, "not recovered: %s has no copy of %q. Another host or disk may have one: tarn recover %s --from HOST\n", req.GetFromHost(), c.GetName(), shellWord(c.GetName()))

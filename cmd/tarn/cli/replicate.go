@@ -20,6 +20,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/workflow"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -55,7 +56,7 @@ func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) erro
 	if err := c.check(); err != nil {
 		return err
 	}
-	name, _, _ := strings.Cut(c.To, "#")
+	name := hostpool.Host(c.To)
 	target, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name}) // the plan reports an unknown host
 	c.offsite = target.GetOffsite()
 	answer, err := c.adopt(ctx, a)
@@ -315,7 +316,7 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	case plan.GetPreview().GetFinding().GetContainer():
 		fmt.Fprintf(w, "  the members are sent to %s, or only their changes if a dataset there has a snapshot in common\n", to)
 	case req.GetCopy() != workflow.NoCopy:
-		host, _, _ := strings.Cut(to, "#")
+		host := hostpool.Host(to)
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", req.GetCopy(), host)
 		fmt.Fprintln(w, "  it gets no snapshots that are older than its newest; a new copy, with another --into, would")
 	case plan.GetPreview().GetFinding().GetSnapshots() == 0:
@@ -329,7 +330,7 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		fmt.Fprintf(w, "  changed on %s since the last snapshot, perhaps only by a mount: %s\n", to, command.Plural(n, "dataset"))
 		fmt.Fprintf(w, "  those changes are kept as divergent copies, until `tarn replica divergent purge %s --reason WHY`\n", shellWord(req.GetName()))
 	}
-	if host, _, _ := strings.Cut(to, "#"); c.Backup {
+	if host := hostpool.Host(to); c.Backup {
 		fmt.Fprintf(w, "  the copy %s is never mounted, and its volumes have no devices\n", cmp.Or(req.GetInto(), req.GetCopy()))
 		if host == req.GetFromHost() {
 			fmt.Fprintf(w, "  it may be away for a day, and protects from the loss of a pool, but not from that of %s unless it is unplugged\n", host)

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -264,8 +265,7 @@ func (a *app) replicaID(ctx context.Context, ref string) (string, error) {
 }
 
 func replicaIsAt(r *tarnv1.Replica, where string) bool {
-	host, _, _ := strings.Cut(r.GetHost(), "@")
-	_, pool, _ := strings.Cut(r.GetHost(), "#")
+	host, pool := hostpool.Cut(r.GetHost())
 	switch where {
 	case r.GetAvailabilityZone(), host, pool, host + "#" + pool, r.GetHost(), r.GetHostId():
 		return true

@@ -5,17 +5,17 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // takeUpOrphan replaces the generated id of a replica on an off-site host by that of the share's newest orphan there,
 // such as a seeded disk. The replica then goes on from that dataset. Errors are left to the request.
 func (c *replicaCreate) takeUpOrphan(ctx context.Context, a *app, shareID string) {
-	name, pool, _ := strings.Cut(c.OnlyHost, "#")
-	if name, _, _ = strings.Cut(name, "@"); name == "" || !a.keyMinted {
+	name, pool := hostpool.Cut(c.OnlyHost)
+	if name == "" || !a.keyMinted {
 		return
 	}
 	h, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name})
