@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -61,15 +62,13 @@ func listInstances(ctx context.Context, c *call) (reply, error) {
 	shares := map[string]*tarnv1.Share{}
 	for _, deleted := range []bool{false, true} {
 		req := &tarnv1.ListSharesRequest{AllProjects: c.who.AllProjects, IsSoftDeleted: deleted}
-		for more := true; more; more = req.GetPageToken() != "" {
-			page, err := c.api.shares.ListShares(ctx, req)
+		for page, err := range client.Pages(ctx, c.api.shares.ListShares, req) {
 			if err != nil {
 				return reply{}, err
 			}
 			for _, s := range page.GetShares() {
 				shares[s.GetId()] = s
 			}
-			req.PageToken = page.GetNextPageToken()
 		}
 	}
 	return instanceDetail.list(c, "share_instances", "share_instances_links", listing[instance]{

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tarn/controlplane/client"
 	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -138,16 +139,12 @@ func (v *visit) shareRows(shares []*tarnv1.Share) (rows []*shareRow, err error) 
 }
 
 // listReplicas returns all pages of a list of replicas. It is empty if the policy hides replicas.
-func (v *visit) listReplicas(req *tarnv1.ListReplicasRequest) (all []*tarnv1.Replica, err error) {
-	req.AllProjects, req.Consistency = v.AllProjects(), v.consistency()
-	for more := v.May("share_replica:list"); more; more = req.PageToken != "" {
-		page, err := ask(v.ctx, v.api.Replicas.ListReplicas, req)
-		if err != nil {
-			return nil, err
-		}
-		all, req.PageToken = append(all, page.GetReplicas()...), page.GetNextPageToken()
+func (v *visit) listReplicas(req *tarnv1.ListReplicasRequest) ([]*tarnv1.Replica, error) {
+	if !v.May("share_replica:list") {
+		return nil, nil
 	}
-	return all, nil
+	req.AllProjects, req.Consistency = v.AllProjects(), v.consistency()
+	return client.All(v.ctx, patiently(v.api.Replicas.ListReplicas), req, (*tarnv1.ListReplicasResponse).GetReplicas)
 }
 
 // sharesOf returns the shares to which the replicas belong.

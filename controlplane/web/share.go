@@ -7,6 +7,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/controlplane/client"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -66,16 +67,16 @@ func loadShare(v *visit) (any, error) {
 }
 
 func (p *sharePage) loadSnapshots(v *visit) error {
+	if !v.May("share_snapshot:list") {
+		return nil
+	}
 	req := &tarnv1.ListSnapshotsRequest{ShareId: p.GetId(), Consistency: v.consistency()}
-	for more := v.May("share_snapshot:list"); more; more = req.PageToken != "" {
-		page, err := ask(v.ctx, v.api.Snapshots.ListSnapshots, req)
-		if err != nil {
-			return err
-		}
-		for _, s := range page.GetSnapshots() {
-			p.Snapshots = append(p.Snapshots, marked[*tarnv1.Snapshot]{s, v.statusMark(s.GetStatus())})
-		}
-		req.PageToken = page.GetNextPageToken()
+	all, err := client.All(v.ctx, patiently(v.api.Snapshots.ListSnapshots), req, (*tarnv1.ListSnapshotsResponse).GetSnapshots)
+	if err != nil {
+		return err
+	}
+	for _, s := range all {
+		p.Snapshots = append(p.Snapshots, marked[*tarnv1.Snapshot]{s, v.statusMark(s.GetStatus())})
 	}
 	slices.Reverse(p.Snapshots)
 	p.Snapshots, p.MoreSnapshots = first(p.Snapshots, maxSnapshots)

@@ -180,6 +180,11 @@ func ask[Req, Res any](ctx context.Context, method func(context.Context, Req) (R
 	return method(ctx, req)
 }
 
+// patiently returns a method that is called through ask.
+func patiently[Req, Res any](method func(context.Context, Req) (Res, error)) func(context.Context, Req) (Res, error) {
+	return func(ctx context.Context, req Req) (Res, error) { return ask(ctx, method, req) }
+}
+
 // leaderless reports whether a call failed because no leader answered it in time.
 func leaderless(err error) bool {
 	_, follower := client.Detail[*tarnv1.NotLeader](err)

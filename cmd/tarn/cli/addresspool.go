@@ -111,10 +111,9 @@ type addressPoolList struct {
 }
 
 func (c *addressPoolList) Run(ctx context.Context, a *app, api *client.Client) error {
-	return addressPoolView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.AddressPool, string, error) {
-		p, err := api.Addresses.ListAddressPools(ctx, &tarnv1.ListNetworksRequest{Limit: limit, PageToken: token, Consistency: c.consistency(), AllProjects: c.All})
-		return p.GetAddressPools(), p.GetNextPageToken(), err
-	})
+	req := &tarnv1.ListNetworksRequest{Limit: c.pageSize(), Consistency: c.consistency(), AllProjects: c.All}
+	fetch := paged(c.pageFlags, api.Addresses.ListAddressPools, req, (*tarnv1.ListAddressPoolsResponse).GetAddressPools)
+	return addressPoolView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type addressPoolShow struct {

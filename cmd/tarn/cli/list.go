@@ -58,12 +58,8 @@ func (c *listCmd) Run(ctx context.Context, a *app) error {
 		a.staleAfter = nodePatience
 	}
 	return a.repeat(ctx, c.watchFlags, a.withHostView(func(ctx context.Context, w io.Writer, api *client.Client) error {
-		req := &tarnv1.ListSharesRequest{Consistency: c.consistency(), AllProjects: c.All, Sort: "name"}
-		shares, err := collect(ctx, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.Share, string, error) {
-			req.Limit, req.PageToken = limit, token
-			page, err := api.Shares.ListShares(ctx, req)
-			return page.GetShares(), page.GetNextPageToken(), err
-		})
+		req := &tarnv1.ListSharesRequest{Consistency: c.consistency(), AllProjects: c.All, Sort: "name", Limit: c.pageSize()}
+		shares, err := paged(c.pageFlags, api.Shares.ListShares, req, (*tarnv1.ListSharesResponse).GetShares)(ctx)
 		if err != nil {
 			return err
 		}
@@ -77,11 +73,8 @@ func (c *listCmd) Run(ctx context.Context, a *app) error {
 
 // replicas returns all pages of a list of replicas.
 func (a *app) replicas(ctx context.Context, req *tarnv1.ListReplicasRequest) ([]*tarnv1.Replica, error) {
-	return collect(ctx, pageFlags{}, func(ctx context.Context, limit int32, token string) ([]*tarnv1.Replica, string, error) {
-		req.Limit, req.PageToken = limit, token
-		page, err := a.api.Replicas.ListReplicas(ctx, req)
-		return page.GetReplicas(), page.GetNextPageToken(), err
-	})
+	req.Limit = pageFlags{}.pageSize()
+	return client.All(ctx, a.api.Replicas.ListReplicas, req, (*tarnv1.ListReplicasResponse).GetReplicas)
 }
 
 func (c *listCmd) rows(ctx context.Context, a *app, shares []*tarnv1.Share) ([]listedShare, error) {

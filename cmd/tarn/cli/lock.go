@@ -62,12 +62,11 @@ func (c *lockList) Run(ctx context.Context, a *app, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return lockView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.Lock, string, error) {
-		p, err := api.Locks.ListLocks(ctx, &tarnv1.ListLocksRequest{
-			Limit: limit, PageToken: token, Consistency: c.consistency(), AllProjects: c.All, ShareId: share,
-		})
-		return p.GetLocks(), p.GetNextPageToken(), err
-	})
+	req := &tarnv1.ListLocksRequest{
+		Limit: c.pageSize(), Consistency: c.consistency(), AllProjects: c.All, ShareId: share,
+	}
+	fetch := paged(c.pageFlags, api.Locks.ListLocks, req, (*tarnv1.ListLocksResponse).GetLocks)
+	return lockView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type lockSet struct {

@@ -50,13 +50,12 @@ func (c *messageList) Run(ctx context.Context, a *app, api *client.Client) error
 	if c.ResourceType = strings.ToUpper(c.ResourceType); !slices.Contains(kinds, c.ResourceType) {
 		return usage("--resource-type: %q is not one of %s", c.ResourceType, strings.Join(kinds[1:], ", "))
 	}
-	return messageView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.UserMessage, string, error) {
-		p, err := api.Messages.ListMessages(ctx, &tarnv1.ListMessagesRequest{
-			Limit: limit, PageToken: token, Consistency: c.consistency(), AllProjects: c.All,
-			ResourceId: c.Resource, ResourceType: c.ResourceType,
-		})
-		return p.GetMessages(), p.GetNextPageToken(), err
-	})
+	req := &tarnv1.ListMessagesRequest{
+		Limit: c.pageSize(), Consistency: c.consistency(), AllProjects: c.All,
+		ResourceId: c.Resource, ResourceType: c.ResourceType,
+	}
+	fetch := paged(c.pageFlags, api.Messages.ListMessages, req, (*tarnv1.ListMessagesResponse).GetMessages)
+	return messageView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type messageShow struct {

@@ -286,11 +286,9 @@ func (c *replicaList) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	return replicaView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.Replica, string, error) {
-		req.Limit, req.PageToken = limit, token
-		p, err := api.Replicas.ListReplicas(ctx, req)
-		return p.GetReplicas(), p.GetNextPageToken(), err
-	})
+	req.Limit = c.pageSize()
+	fetch := paged(c.pageFlags, api.Replicas.ListReplicas, req, (*tarnv1.ListReplicasResponse).GetReplicas)
+	return replicaView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type replicaShow struct {

@@ -241,11 +241,9 @@ func (c *shareList) Run(ctx context.Context, a *app, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return shareView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.Share, string, error) {
-		req.Limit, req.PageToken = limit, token
-		p, err := api.Shares.ListShares(ctx, req)
-		return p.GetShares(), p.GetNextPageToken(), err
-	})
+	req.Limit = c.pageSize()
+	fetch := paged(c.pageFlags, api.Shares.ListShares, req, (*tarnv1.ListSharesResponse).GetShares)
+	return shareView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type shareShow struct {

@@ -89,10 +89,9 @@ type shareNetworkList struct {
 }
 
 func (c *shareNetworkList) Run(ctx context.Context, a *app, api *client.Client) error {
-	return shareNetworkView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.ShareNetwork, string, error) {
-		p, err := api.Networks.ListShareNetworks(ctx, &tarnv1.ListNetworksRequest{Limit: limit, PageToken: token, Consistency: c.consistency(), AllProjects: c.All})
-		return p.GetShareNetworks(), p.GetNextPageToken(), err
-	})
+	req := &tarnv1.ListNetworksRequest{Limit: c.pageSize(), Consistency: c.consistency(), AllProjects: c.All}
+	fetch := paged(c.pageFlags, api.Networks.ListShareNetworks, req, (*tarnv1.ListShareNetworksResponse).GetShareNetworks)
+	return shareNetworkView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type shareNetworkShow struct {

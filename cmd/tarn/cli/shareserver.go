@@ -43,10 +43,9 @@ type shareServerList struct {
 }
 
 func (c *shareServerList) Run(ctx context.Context, a *app, api *client.Client) error {
-	return shareServerView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.ShareServer, string, error) {
-		p, err := api.Networks.ListShareServers(ctx, &tarnv1.ListNetworksRequest{Limit: limit, PageToken: token, Consistency: c.consistency(), AllProjects: c.All})
-		return p.GetShareServers(), p.GetNextPageToken(), err
-	})
+	req := &tarnv1.ListNetworksRequest{Limit: c.pageSize(), Consistency: c.consistency(), AllProjects: c.All}
+	fetch := paged(c.pageFlags, api.Networks.ListShareServers, req, (*tarnv1.ListShareServersResponse).GetShareServers)
+	return shareServerView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type shareServerShow struct {

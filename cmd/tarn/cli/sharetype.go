@@ -103,12 +103,11 @@ type shareTypeList struct {
 }
 
 func (c *shareTypeList) Run(ctx context.Context, a *app, api *client.Client) error {
-	return shareTypeView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.ShareType, string, error) {
-		p, err := api.ShareTypes.ListShareTypes(ctx, &tarnv1.ListShareTypesRequest{
-			Limit: limit, PageToken: token, Consistency: c.consistency(), Name: c.Name,
-		})
-		return p.GetShareTypes(), p.GetNextPageToken(), err
-	})
+	req := &tarnv1.ListShareTypesRequest{
+		Limit: c.pageSize(), Consistency: c.consistency(), Name: c.Name,
+	}
+	fetch := paged(c.pageFlags, api.ShareTypes.ListShareTypes, req, (*tarnv1.ListShareTypesResponse).GetShareTypes)
+	return shareTypeView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 func (f pageFlags) consistency() tarnv1.Consistency {

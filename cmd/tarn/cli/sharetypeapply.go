@@ -67,26 +67,28 @@ func (c *shareTypeApply) confirm(ctx context.Context, a *app, api *client.Client
 
 // changes applies or previews the type page by page, and returns the changes and the number of its
 // shares. If it is interrupted, repeating the command continues with the remaining shares.
-func (c *shareTypeApply) changes(ctx context.Context, a *app, api *client.Client) (all []*tarnv1.ShareSpecsChange, shares int, err error) {
+func (c *shareTypeApply) changes(ctx context.Context, a *app, api *client.Client) (all []*tarnv1.ShareSpecsChange, shares int, _ error) {
 	meter := newMeter(a, "share type "+c.Type)
 	defer meter.end()
-	req := &tarnv1.ApplyShareTypePreviewRequest{Id: c.Type, ResetAll: c.Reset}
-	for examined := sharesPerCall; ; examined += sharesPerCall {
-		var page *tarnv1.ApplyShareTypePreviewResponse
-		if c.DryRun {
-			page, err = api.ShareTypes.ApplyShareTypePreview(ctx, req)
-		} else {
-			req.Limit = sharesPerCall
-			page, err = runWorkflow(ctx, api, api.ShareTypes.ApplyShareType, workflow.ApplyShareType, req)
-		}
-		all, shares = append(all, page.GetChanges()...), int(page.GetShares())
-		if n := min(examined, shares); !c.DryRun && shares > sharesPerCall {
-			meter.show(progress{text: fmt.Sprintf("%d of %d shares", n, shares), fraction: float64(n) / float64(shares)})
-		}
-		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
-			return all, shares, err
+	req, call := &tarnv1.ApplyShareTypePreviewRequest{Id: c.Type, ResetAll: c.Reset}, api.ShareTypes.ApplyShareTypePreview
+	if !c.DryRun {
+		req.Limit = sharesPerCall
+		call = func(ctx context.Context, req *tarnv1.ApplyShareTypePreviewRequest) (*tarnv1.ApplyShareTypePreviewResponse, error) {
+			return runWorkflow(ctx, api, api.ShareTypes.ApplyShareType, workflow.ApplyShareType, req)
 		}
 	}
+	examined := 0
+	for page, err := range client.Pages(ctx, call, req) {
+		all, shares = append(all, page.GetChanges()...), int(page.GetShares())
+		if err != nil {
+			return all, shares, err
+		}
+		examined = min(examined+sharesPerCall, shares)
+		if !c.DryRun && shares > sharesPerCall {
+			meter.show(progress{text: fmt.Sprintf("%d of %d shares", examined, shares), fraction: float64(examined) / float64(shares)})
+		}
+	}
+	return all, shares, nil
 }
 
 // print prints the changes, and counts the shares that have one and those that have an obstacle.

@@ -116,11 +116,9 @@ func (c *snapshotList) Run(ctx context.Context, a *app, api *client.Client) erro
 	if err != nil {
 		return err
 	}
-	return snapshotView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.Snapshot, string, error) {
-		req.Limit, req.PageToken = limit, token
-		p, err := api.Snapshots.ListSnapshots(ctx, req)
-		return p.GetSnapshots(), p.GetNextPageToken(), err
-	})
+	req.Limit = c.pageSize()
+	fetch := paged(c.pageFlags, api.Snapshots.ListSnapshots, req, (*tarnv1.ListSnapshotsResponse).GetSnapshots)
+	return snapshotView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type snapshotShow struct {
@@ -268,11 +266,9 @@ func (c *instanceList) Run(ctx context.Context, a *app, api *client.Client) erro
 	if err != nil {
 		return err
 	}
-	return instanceView.watchPages(ctx, a, c.watchFlags, c.pageFlags, func(ctx context.Context, limit int32, token string) ([]*tarnv1.SnapshotInstance, string, error) {
-		req.Limit, req.PageToken = limit, token
-		p, err := api.Snapshots.ListSnapshotInstances(ctx, req)
-		return p.GetSnapshotInstances(), p.GetNextPageToken(), err
-	})
+	req.Limit = c.pageSize()
+	fetch := paged(c.pageFlags, api.Snapshots.ListSnapshotInstances, req, (*tarnv1.ListSnapshotInstancesResponse).GetSnapshotInstances)
+	return instanceView.watchList(ctx, a, c.watchFlags, fetch)
 }
 
 type instanceShow struct {

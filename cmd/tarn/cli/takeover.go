@@ -135,17 +135,16 @@ const reportPatience = time.Minute
 func (c *takeoverCmd) awaitServed(ctx context.Context, a *app) error {
 	a.SetPending("the takeover is complete", "`tarn status` says why the others are not served")
 	return a.await(ctx, waitFlags{Timeout: min(c.Timeout, reportPatience)}, "shares", func(ctx context.Context) (progress, error) {
-		served, all := 0, 0
-		for req := (&tarnv1.ListSharesRequest{AllProjects: true}); ; {
-			page, err := a.api.Shares.ListShares(ctx, req)
-			for _, s := range slices.DeleteFunc(page.GetShares(), func(s *tarnv1.Share) bool { return s.GetServing().GetBackup() }) {
-				if all++; s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED {
-					served++
-				}
-			}
-			if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
-				return progress{done: served == all, text: fmt.Sprintf("%d of %d served; `tarn share show SHARE` prints the mount command", served, all), fraction: -1}, err
+		req := &tarnv1.ListSharesRequest{AllProjects: true}
+		all, err := client.All(ctx, a.api.Shares.ListShares, req, (*tarnv1.ListSharesResponse).GetShares)
+		all = slices.DeleteFunc(all, func(s *tarnv1.Share) bool { return s.GetServing().GetBackup() })
+		served := 0
+		for _, s := range all {
+			if s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED {
+				served++
 			}
 		}
+		text := fmt.Sprintf("%d of %d served; `tarn share show SHARE` prints the mount command", served, len(all))
+		return progress{done: served == len(all), text: text, fraction: -1}, err
 	})
 }

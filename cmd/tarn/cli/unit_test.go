@@ -124,19 +124,24 @@ func TestBarStaysInItsFrame(t *testing.T) {
 }
 
 func TestCollectPages(t *testing.T) {
-	pages := map[string][]int{"": {1, 2}, "a": {3, 4}, "b": {5}}
-	next := map[string]string{"": "a", "a": "b"}
-	fetch := func(_ context.Context, limit int32, token string) ([]int, string, error) {
-		items := pages[token]
-		return items[:min(len(items), int(limit))], next[token], nil
+	pages := map[string]*tarnv1.ListLocksResponse{
+		"":  {Locks: make([]*tarnv1.Lock, 2), NextPageToken: "a"},
+		"a": {Locks: make([]*tarnv1.Lock, 2), NextPageToken: "b"},
+		"b": {Locks: make([]*tarnv1.Lock, 1)},
+	}
+	list := func(_ context.Context, req *tarnv1.ListLocksRequest) (*tarnv1.ListLocksResponse, error) {
+		return pages[req.GetPageToken()], nil
+	}
+	collect := func(limit int) ([]*tarnv1.Lock, error) {
+		return paged(pageFlags{Limit: limit}, list, &tarnv1.ListLocksRequest{}, (*tarnv1.ListLocksResponse).GetLocks)(t.Context())
 	}
 	for limit, want := range map[int]int{0: 5, 1: 1, 3: 3, 9: 5} {
-		got, err := collect(t.Context(), pageFlags{Limit: limit}, fetch)
+		got, err := collect(limit)
 		if err != nil || len(got) != want {
 			t.Errorf("limit %d gave %v, %v", limit, got, err)
 		}
 	}
-	if _, err := collect(t.Context(), pageFlags{Limit: -1}, fetch); command.ExitCode(err) != exitUsage {
+	if _, err := collect(-1); command.ExitCode(err) != exitUsage {
 		t.Errorf("negative limit: %v", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/cmd/tarn/command"
+	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -84,34 +85,32 @@ type pageFlags struct {
 	All   bool `name:"all-projects" aliases:"all-tenants" help:"Include all projects; operators only."`
 }
 
-// fetchPage fetches up to limit items, starting at the page token. next is the token of the following
-// page, or "" after the last.
-type fetchPage[T any] func(ctx context.Context, limit int32, token string) (items []T, next string, err error)
-
-// watchPages fetches all pages and prints them as one list, repeatedly with --watch.
-func (v view[T]) watchPages(ctx context.Context, a *app, watch watchFlags, pages pageFlags, fetch fetchPage[T]) error {
-	return v.watchList(ctx, a, watch, func(ctx context.Context) ([]T, error) { return collect(ctx, pages, fetch) })
+// pageSize returns the limit of each request.
+func (f pageFlags) pageSize() int32 {
+	const largest = 1000
+	if f.Limit > 0 && f.Limit < largest {
+		return int32(f.Limit)
+	}
+	return largest
 }
 
-func collect[T any](ctx context.Context, flags pageFlags, fetch fetchPage[T]) ([]T, error) {
-	if flags.Limit < 0 {
-		return nil, usage("--limit: %d is negative", flags.Limit)
-	}
-	const page = 1000
-	var all []T
-	for token := ""; ; {
-		limit := page
-		if flags.Limit > 0 {
-			limit = min(page, flags.Limit-len(all))
+// paged returns a function that fetches the records of a list, up to --limit.
+func paged[R client.PageRequest, P interface{ GetNextPageToken() string }, T any](
+	flags pageFlags, list func(context.Context, R) (P, error), req R, records func(P) []T,
+) func(context.Context) ([]T, error) {
+	return func(ctx context.Context) (all []T, _ error) {
+		if flags.Limit < 0 {
+			return nil, usage("--limit: %d is negative", flags.Limit)
 		}
-		items, next, err := fetch(ctx, int32(limit), token)
-		if err != nil {
-			return nil, err
+		for page, err := range client.Pages(ctx, list, req) {
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, records(page)...)
+			if flags.Limit > 0 && len(all) >= flags.Limit {
+				return all[:flags.Limit], nil
+			}
 		}
-		all = append(all, items...)
-		if next == "" || (flags.Limit > 0 && len(all) >= flags.Limit) {
-			return all, nil
-		}
-		token = next
+		return all, nil
 	}
 }
