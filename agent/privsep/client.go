@@ -307,10 +307,14 @@ func encodeAll[M proto.Message](all []M) ([][]byte, error) {
 	return out, nil
 }
 
-// Permits implements zfs.Launcher.
+// Permits implements zfs.Launcher. A helper from before 0.7 refuses the question itself, even about a command that every
+// policy allows. That says nothing about args.
 func (c Client) Permits(ctx context.Context, args []string) error {
-	_, err := c.do(ctx, call{Verb: verbPermits, Args: args})
-	if err != nil && strings.Contains(err.Error(), `no verb "permits"`) { // a helper from before 0.7
+	a, err := c.do(ctx, call{Verb: verbPermits, Args: args})
+	if a.Refused == "" {
+		return err
+	}
+	if allowed, _ := c.do(ctx, call{Verb: verbPermits, Args: []string{"version"}}); allowed.Refused != "" {
 		return nil
 	}
 	return err
