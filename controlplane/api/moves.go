@@ -65,6 +65,9 @@ func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, awa
 	if r.scope, err = scopeOf(v, req.GetHostId(), req.GetZone()); err != nil {
 		return nil, err
 	}
+	if !away {
+		r.judge = r.judge.Returning(r.hosts)
+	}
 	out := &tarnv1.MoveSharesResponse{}
 	if out.Hosts, out.StillEvacuated, err = r.markHosts(ctx, req.GetDryRun()); err != nil {
 		return nil, err
@@ -145,8 +148,7 @@ func (r *relocation) plan(share *tarnv1.Share) *tarnv1.PlannedMove {
 // refuges returns the replicas to which an evacuation may move a share, the best first.
 func (r *relocation) refuges(share *tarnv1.Share) []*tarnv1.Replica {
 	all := slices.DeleteFunc(r.view.ReplicasOfShare(share.GetId()), func(rep *tarnv1.Replica) bool {
-		h, _ := r.view.Host(rep.GetHostId())
-		return r.has(rep) || raftfsm.MayBeAway(rep) || raftfsm.IsGoing(rep) || h.GetEvacuated()
+		return r.has(rep) || raftfsm.MayBeAway(rep) || raftfsm.IsGoing(rep)
 	})
 	r.judge.Rank(share, all)
 	return all
@@ -159,7 +161,7 @@ func (r *relocation) planPromotion(share *tarnv1.Share, owner *tarnv1.Replica, t
 		targets = targets[i : i+1]
 	}
 	m := reconcile.DescribeMove(r.view, share, owner, nil)
-	m.State, m.Detail = moveBlocked, fmt.Sprintf("it has no copy on a host that is not evacuated; `tarn replica create %s --wait` makes one", share.GetId())
+	m.State, m.Detail = moveBlocked, fmt.Sprintf("it has no copy elsewhere; `tarn replica create %s --wait` makes one", share.GetId())
 	for i, target := range targets {
 		next := reconcile.DescribeMove(r.view, share, owner, target)
 		if target.GetId() == running {

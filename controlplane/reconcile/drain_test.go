@@ -166,3 +166,23 @@ func TestIdleShareWaitsForNoLag(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainMovesNoShareToAnEvacuatedHost(t *testing.T) {
+	w := zoneWorld(t, "a b")
+	w.addShare("s", "a", "readable", 10*time.Second)
+	w.run(2 * time.Second)
+	w.must(&raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: &raftv1.SetHostAdminState{
+		Id: "a", AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING,
+	}}})
+	for i := 0; i < 100 && w.replicaOn("s", "b") == nil; i++ {
+		w.run(100 * time.Millisecond)
+	}
+	w.setEvacuated("b", true)
+	w.after(10*time.Minute, "A b")
+	said := strings.Join(DrainBlockers(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), "a"), "\n")
+	if !strings.Contains(said, "`tarn host failback b`") {
+		t.Errorf("the drain waits for %q", said)
+	}
+	w.setEvacuated("b", false)
+	w.after(10*time.Minute, "B")
+}

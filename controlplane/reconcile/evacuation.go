@@ -79,8 +79,6 @@ func (r *round) beginQueued(s *shareFacts, target *tarnv1.Replica) {
 	switch refusal := r.view.CheckPromotion(s.Share, target, verb); {
 	case q.GetEvacuation() && !r.staysEvacuated(s.replica(s.owner())):
 		q.Failure = "its evacuation was ended"
-	case r.staysEvacuated(target):
-		q.Failure = "host " + r.hostName(target) + " is evacuated"
 	case waits && (r.within(q.GetSince(), bootPatience) || r.obs.Now.Sub(r.obs.Since) < bootTime):
 	case why != "":
 		q.Failure = why
@@ -95,9 +93,10 @@ func (r *round) beginQueued(s *shareFacts, target *tarnv1.Replica) {
 	}
 }
 
+// staysEvacuated reports whether a replica's host is evacuated, and no failback has been asked for.
 func (r *round) staysEvacuated(rep *tarnv1.Replica) bool {
 	host := r.hostForDrain(rep.GetHostId())
-	return host.GetEvacuated() && !host.GetEvacuationEnds()
+	return host.GetEvacuated() && !host.GetEvacuationEnds() && !r.returning[host.GetId()]
 }
 
 func (r *round) requeue(rep *tarnv1.Replica, q *tarnv1.QueuedPromotion) {

@@ -122,7 +122,8 @@ func (r *round) hostFlaws(s *shareFacts, rep *tarnv1.Replica) flaws {
 		flawUnreachable.when(r.view.ReplicaUnreachable(s.Share, rep) != "") |
 		flawEndsAddress.when(s.GetShareNetworkId() != "" && r.view.EndsAddress(s.Share, rep, "")) |
 		flawLostZone.when(r.lostZone != "" && rep.GetAvailabilityZone() == r.lostZone) |
-		flawEvacuated.when(host.GetEvacuated()) | flawDraining.when(host.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED)
+		flawEvacuated.when(r.staysEvacuated(rep)) |
+		flawDraining.when(host.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED)
 }
 
 // reportedFlaws returns the flaws that a replica's report names.

@@ -34,6 +34,7 @@ var flawTexts = map[flaws]flawText{
 
 	flawOffsite:       {why: "it is off-site"},
 	flawLocal:         {why: "it is a local copy"},
+	flawEvacuated:     {why: "its host is evacuated"},
 	flawFailed:        {why: "it is in error"},
 	flawUnavailable:   {why: "it is not available"},
 	flawNotReady:      {why: "it does not follow the active replica yet"},
@@ -68,6 +69,8 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 		text.why = "the replica does not have the share's " + strings.Join(report.GetDifferingProperties(), ", ") + ", so that the wrong people could use its files"
 	case flaw == flawAhead:
 		text.why, text.remedy = "the replica is ahead", RollbackAdvice(r.view.Promotable(rep))
+	case flaw == flawEvacuated && operator:
+		text.remedy = "`tarn host failback " + r.hostName(rep) + "` ends that"
 	case flaw == flawUnreachable:
 		text.why, text.remedy = "clients would not reach it: "+r.view.ReplicaUnreachable(s.Share, rep), "correct that"
 	case flaw == flawLacksMember:

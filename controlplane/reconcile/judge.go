@@ -30,7 +30,7 @@ var (
 	}
 	// forMove is an evacuation, a failback or a drain.
 	forMove = purpose{
-		forbids: forPlanned.forbids&^flawKeyUnknown | flawHostDown | flawFailed | flawUnavailable,
+		forbids: forPlanned.forbids&^flawKeyUnknown | flawHostDown | flawFailed | flawUnavailable | flawEvacuated,
 		waits:   forPlanned.waits | flawKeyUnknown,
 		avoids:  flawBehind | flawEndsAddress | flawDraining | flawExtra,
 	}
@@ -91,6 +91,15 @@ type Judge struct{ r *round }
 // NewJudge returns a Judge.
 func NewJudge(policy Policy, view *raftfsm.View, observed *observe.Snapshot) Judge {
 	return Judge{&round{policy: policy, view: view, obs: observed, now: observed.Now}}
+}
+
+// Returning returns a Judge for a failback, for which these hosts are no longer evacuated.
+func (j Judge) Returning(hosts []*tarnv1.Host) Judge {
+	r := &round{policy: j.r.policy, view: j.r.view, obs: j.r.obs, now: j.r.now, returning: map[string]bool{}}
+	for _, h := range hosts {
+		r.returning[h.GetId()] = true
+	}
+	return Judge{r}
 }
 
 // Refusal returns why the hosts' reports forbid the promotion of a replica, or "". The state machine refuses the flaws

@@ -129,6 +129,8 @@ type round struct {
 	lists map[string]*tarnv1.SnapshotList
 	// lostZone is the zone that a forecast leaves out.
 	lostZone string
+	// returning has the hosts whose failback is being planned.
+	returning map[string]bool
 	// supposed replaces the stored record of its host in the preview of a drain.
 	supposed *tarnv1.Host
 }
