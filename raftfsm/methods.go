@@ -37,7 +37,7 @@ var (
 
 	byZFS        = reach{refusal: "belongs to a group, whose datasets and quotas are managed with zfs; `tarn share unmanage GROUP` ends the group"}
 	noCommonPast = reach{refusal: "is a group, whose members have no common past; run `tarn snapshot create MEMBER` for one member"}
-	promoteGroup = whole("group promote GROUP --to HOST")
+	promoteGroup = whole("promote GROUP --to HOST")
 
 	// In the refusals of a backup, SHARE stands for its id, and HOST for a host with a copy. MEMBER stands for the id,
 	// too, except for a group.

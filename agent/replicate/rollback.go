@@ -85,7 +85,7 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 
 // rollbackReport returns the error report for a secondary whose source was rolled back.
 func (w *Worker) rollbackReport() *tarnv1.ReplicaError {
-	way := fmt.Sprintf("To go on from them: `tarn replica promote %s --force --reason 'mistaken rollback'`", cmp.Or(w.s.a.GetGroupReplicaId(), w.cfg.ReplicaID))
+	way := fmt.Sprintf("To go on from them: `tarn promote %s --force --reason 'mistaken rollback'`", cmp.Or(w.s.a.GetGroupReplicaId(), w.cfg.ReplicaID))
 	if w.s.kind() != "" {
 		way = fmt.Sprintf("To get them back: `tarn recover %s --from HOST`, with this copy's host", w.cfg.ShareID)
 	}

@@ -131,6 +131,8 @@ func (s *surveyor) visit(d zfs.Dataset) {
 		s.visitMember(d, member, name, inside)
 	case inside && path.Dir(d.Name) == s.Base && d.Local(naming.MarkShare) != "" && s.Backup:
 		s.leaveOut(d, d.Local(naming.MarkShare))
+	case inside && (path.Dir(d.Name) == s.Base || isPast(d.Name) && !isPast(path.Dir(d.Name))):
+		s.out.AsideBytes += d.Used
 	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/") || isPast(d.Name) && !isPast(s.Root):
 	case s.Backup && s.isForeign(d):
 		s.visitForeign(d)

@@ -150,7 +150,7 @@ func planRevert(v *raftfsm.View, req *tarnv1.RevertShareRequest, find, whole fin
 		return nil, gate.Refused(cause.NotReported, "at", "the states of the active replica are unknown: %s", active.failure)
 	case !slices.Contains(state.GetReplicaIds(), fencing.GetOwnerReplicaId()):
 		holder, _ := v.Replica(state.GetReplicaIds()[0])
-		return nil, gate.Refused(cause.NoSuchState, "at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
+		return nil, gate.Refused(cause.NoSuchState, "at", "only a copy still has the state of %s; promote it first: `tarn promote %s`. Or %s",
 			stamp(state.GetTakenAt()), v.Promotable(holder), readAdvice(h.share, state))
 	}
 	if err = checkNoLaterSnapshot(v, req.GetId(), whole, state); err == nil && len(state.GetReplicaIds()) < len(h.replicas) {

@@ -107,7 +107,10 @@ func idCalls(ctx context.Context, c *client.Client) map[idCall]func(string) erro
 		{"share", "SetShareMetadata"}:         func(id string) error { return second(c.Shares.SetShareMetadata(ctx, set(id))) },
 		{"share", "UnsetShareMetadata"}:       func(id string) error { return second(c.Shares.UnsetShareMetadata(ctx, unset(id))) },
 		{"share", "ListShareExportLocations"}: func(id string) error { return second(c.Shares.ListShareExportLocations(ctx, get(id))) },
-		{"replica", "PreviewPromotion"}:       func(id string) error { return second(c.Replicas.PreviewPromotion(ctx, get(id))) },
+		{"replica", "CheckPromotion"}: func(id string) error {
+			return second(c.Replicas.CheckPromotion(ctx, &tarnv1.PromoteReplicaRequest{Id: id}))
+		},
+		{"replica", "PreviewPromotion"}: func(id string) error { return second(c.Replicas.PreviewPromotion(ctx, get(id))) },
 		{"share", "GetPromotion"}: func(id string) error {
 			return second(c.Replicas.GetPromotion(ctx, &tarnv1.GetPromotionRequest{OpId: id, ShareId: id}))
 		},

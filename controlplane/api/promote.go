@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
 	"tarn/internal/cause"
+	"tarn/internal/promotion"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -19,31 +20,9 @@ import (
 
 // PromoteReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplicaRequest) (*tarnv1.PromoteReplicaResponse, error) {
-	req.OpId = cmp.Or(pendingOpID(s.State.View(), gate.From(ctx), req), idOr(req.GetOpId()))
 	who := gate.From(ctx)
-	made, err := s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		target, err := who.Replica(v, req.GetId())
-		if err != nil {
-			return nil, err
-		}
-		share, ok := v.Share(target.GetShareId())
-		if !ok {
-			return nil, gate.NotFound("replica", req.GetId())
-		}
-		if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || raftfsm.Mirrored(share) {
-			return nil, &alreadyDone{target}
-		}
-		if err := cmp.Or(checkBackup(v, "PromoteReplica", share), s.checkPromotion(v, who, share, target, req)); err != nil {
-			return nil, err
-		}
-		cmd := promoteCommand(who, share, req)
-		cmd.GetPromoteReplica().CatchUp = needsPreparation(v, share, req) && !s.sourceRolledBack(target)
-		if wait := s.quiesceTime(v, req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
-			cmd.GetPromoteReplica().Wait = durationpb.New(wait)
-		}
-		cmd.GetPromoteReplica().SecondRequired = req.GetForce() && s.Policies.Policy().NeedsSecond(gate.ActForcePromote)
-		return cmd, nil
-	})
+	req.OpId = cmp.Or(pendingOpID(s.State.View(), who, req), idOr(req.GetOpId()))
+	made, err := s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) { return s.decidePromotion(v, who, req) })
 	r, failed := record[*tarnv1.Replica](made, err)
 	if failed != nil {
 		return nil, failed
@@ -54,6 +33,58 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 	s.Policy.Watch(s.Soft, s.State.View(), r.GetId())
 	out, err := s.respond(who, r, nil)
 	return &tarnv1.PromoteReplicaResponse{Replica: out, Started: true, OpId: req.GetOpId()}, err
+}
+
+// CheckPromotion implements tarnv1connect.ReplicaServiceHandler.
+func (s *replicas) CheckPromotion(ctx context.Context, req *tarnv1.PromoteReplicaRequest) (*tarnv1.Empty, error) {
+	who := gate.From(ctx)
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE) // only the leader has the hosts' reports
+	if err != nil {
+		return nil, err
+	}
+	req.OpId = cmp.Or(pendingOpID(v, who, req), idOr(req.GetOpId()))
+	cmd, err := s.decidePromotion(v, who, req)
+	if _, done := errors.AsType[*alreadyDone](err); done {
+		return &tarnv1.Empty{}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	target, _ := v.Replica(req.GetId())
+	share, _ := v.Share(target.GetShareId())
+	refusal := v.CheckMethod("PromoteReplica", "id", share)
+	if op, running := promotion.Running(share.GetFencing()); op != req.GetOpId() || running != target.GetId() { // a repetition begins nothing
+		refusal = cmp.Or(refusal, v.CheckPromotion(share, target, cmd.GetPromoteReplica()))
+	}
+	if refusal != nil {
+		return nil, refusal
+	}
+	return &tarnv1.Empty{}, nil
+}
+
+// decidePromotion returns the command for a request, or an alreadyDone if the replica takes writes already.
+func (s *replicas) decidePromotion(v *raftfsm.View, who gate.Caller, req *tarnv1.PromoteReplicaRequest) (*raftv1.Command, error) {
+	target, err := who.Replica(v, req.GetId())
+	if err != nil {
+		return nil, err
+	}
+	share, ok := v.Share(target.GetShareId())
+	if !ok {
+		return nil, gate.NotFound("replica", req.GetId())
+	}
+	if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || raftfsm.Mirrored(share) {
+		return nil, &alreadyDone{target}
+	}
+	if err := cmp.Or(checkBackup(v, "PromoteReplica", share), s.checkPromotion(v, who, share, target, req)); err != nil {
+		return nil, err
+	}
+	cmd := promoteCommand(who, share, req)
+	cmd.GetPromoteReplica().CatchUp = needsPreparation(v, share, req) && !s.sourceRolledBack(target)
+	if wait := s.quiesceTime(v, req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
+		cmd.GetPromoteReplica().Wait = durationpb.New(wait)
+	}
+	cmd.GetPromoteReplica().SecondRequired = req.GetForce() && s.Policies.Policy().NeedsSecond(gate.ActForcePromote)
+	return cmd, nil
 }
 
 // checkPromotion makes the checks that need the hosts' reports. The state machine makes the others.

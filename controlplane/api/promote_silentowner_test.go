@@ -46,7 +46,7 @@ func TestPlannedPromotionWithoutItsOwner(t *testing.T) {
 			if !ok || named != (name == "operator") || silent < 8*time.Second || silent > 8*time.Second+time.Since(reported) {
 				t.Errorf("%s: %v, detail %v", name, err, detail)
 			}
-			if !strings.Contains(err.Error(), "tarn replica promote "+target.GetId()+" --force --reason WHY") {
+			if !strings.Contains(err.Error(), "tarn promote "+target.GetId()+" --force --reason WHY") {
 				t.Errorf("%s is not told what works: %v", name, err)
 			}
 		}

@@ -113,7 +113,7 @@ func TestForcedPromotionByTwo(t *testing.T) {
 		}
 	}
 	shown, err := op.Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})
-	if want := "a second person to agree, who types: tarn replica promote " + r.GetId() + " --force --op-id " + req.GetOpId() + " --reason"; err != nil ||
+	if want := "a second person to agree, who types: tarn promote " + r.GetId() + " --force --op-id " + req.GetOpId() + " --reason"; err != nil ||
 		shown.GetFencing().GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_ACTIVE || !strings.Contains(shown.GetFencing().GetRight().GetWaitingFor(), want) {
 		t.Errorf("it waits for %q, %v", shown.GetFencing().GetRight().GetWaitingFor(), err)
 	}

@@ -58,6 +58,30 @@ func TestPromotionIsRecorded(t *testing.T) {
 	}
 }
 
+func TestCheckOfAPromotionRefusesAsThePromotionDoes(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	op := s.Operator()
+	_, owner, target := s.loseOwner(op)
+	forced := func(head uint64) *tarnv1.PromoteReplicaRequest {
+		return &tarnv1.PromoteReplicaRequest{Id: target.GetId(), Force: true, Consent: &tarnv1.Consent{Reason: "lost", HeadGuid: head}}
+	}
+	before := s.Log.Proposals()
+	for _, req := range []*tarnv1.PromoteReplicaRequest{{Id: target.GetId()}, {Id: owner.GetId()}, forced(8)} {
+		_, checked := op.Replicas.CheckPromotion(t.Context(), req)
+		_, done := op.Replicas.PromoteReplica(t.Context(), req)
+		if connect.CodeOf(checked) != connect.CodeOf(done) || (checked == nil) != (req.GetId() == owner.GetId()) {
+			t.Errorf("%v: the check says %v, the promotion %v", req, checked, done)
+		}
+	}
+	if _, err := op.Replicas.CheckPromotion(t.Context(), forced(7)); err != nil || s.Log.Proposals() != before {
+		t.Errorf("a promotion that would begin: %v, after %d proposals", err, s.Log.Proposals()-before)
+	}
+	if _, err := s.Member("default").Replicas.CheckPromotion(t.Context(), forced(7)); connect.CodeOf(err) != connect.CodePermissionDenied {
+		t.Errorf("a member's force: %v", err)
+	}
+}
+
 func TestPreviewPromotion(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)

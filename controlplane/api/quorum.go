@@ -20,6 +20,7 @@ type Quorum interface {
 	// host.
 	ThirdVote(*raftfsm.View) bool
 	TakeOver(ctx context.Context, off []string) error
+	CheckTakeOver(ctx context.Context, off []string) error
 	Unsure() bool
 	Advice() string
 	Excludes(id string) bool
@@ -57,6 +58,16 @@ func (c *core) takesConnections(ctx context.Context, address string) bool {
 
 // TakeOver implements tarnv1connect.OperatorServiceHandler, on any node.
 func (s *operators) TakeOver(ctx context.Context, req *tarnv1.TakeOverRequest) (*tarnv1.ControlNode, error) {
+	return s.takeOver(ctx, req, s.Quorum.TakeOver)
+}
+
+// CheckTakeOver implements tarnv1connect.OperatorServiceHandler, on any node.
+func (s *operators) CheckTakeOver(ctx context.Context, req *tarnv1.TakeOverRequest) (*tarnv1.ControlNode, error) {
+	return s.takeOver(ctx, req, s.Quorum.CheckTakeOver)
+}
+
+// takeOver calls do unless a server that is said to be off accepts connections.
+func (s *operators) takeOver(ctx context.Context, req *tarnv1.TakeOverRequest, do func(context.Context, []string) error) (*tarnv1.ControlNode, error) {
 	node, err := s.Quorum.Node()
 	if err != nil {
 		return nil, err
@@ -71,7 +82,7 @@ func (s *operators) TakeOver(ctx context.Context, req *tarnv1.TakeOverRequest) (
 		}
 		return nil, notOff(open[0])
 	}
-	if err := s.Quorum.TakeOver(ctx, req.GetOff()); err != nil {
+	if err := do(ctx, req.GetOff()); err != nil {
 		return nil, err
 	}
 	return s.Quorum.Node()

@@ -71,6 +71,9 @@ func (s *replicas) RecoverShares(ctx context.Context, req *tarnv1.RecoverSharesR
 	if req.GetDryRun() && req.GetAt() == nil {
 		r.nameNewerCopies(ctx, items)
 	}
+	if !req.GetList() {
+		out.Verdict = recovery.Verdict(out)
+	}
 	return out, nil
 }
 

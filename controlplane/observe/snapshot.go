@@ -183,6 +183,7 @@ func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 		KeyFile:       r.Report.GetKeyFile(),
 		History:       r.Report.GetHistory(),
 		LeftOut:       r.Report.GetTree().GetLeftOut(),
+		AsideBytes:    r.Report.GetTree().GetAsideBytes(),
 		OutvotedFiles: r.Report.GetMirror().GetOutvotedFiles(),
 
 		KeyFileMissing:      r.Report.GetKeyFileMissing(),

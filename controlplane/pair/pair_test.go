@@ -116,6 +116,17 @@ func TestTakeoverNeedsTheSilentOneOfTwo(t *testing.T) {
 	}
 }
 
+func TestCheckOfATakeoverChangesNothing(t *testing.T) {
+	s1, s2 := two(t)
+	s2.away = true
+	if err := s1.CheckTakeOver(t.Context(), []string{"s1"}); !errors.Is(err, consensus.ErrConflict) {
+		t.Errorf("with another name: %v", err)
+	}
+	if err := s1.CheckTakeOver(t.Context(), []string{"s2"}); err != nil || s1.Awaits("s2") || len(s1.members) != 2 {
+		t.Errorf("with its name: %v, %v", err, s1.Other())
+	}
+}
+
 func TestNodeThatNeverVotedBlocksNoTakeover(t *testing.T) {
 	s1, s2 := two(t)
 	s1.members = append(s1.members, member("witness", false))

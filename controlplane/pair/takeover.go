@@ -23,28 +23,43 @@ const (
 func (p *Pair) TakeOver(ctx context.Context, off []string) error {
 	p.change.Lock()
 	defer p.change.Unlock()
-	if err := p.poll(ctx); err != nil {
+	needed, err := p.needsTakeOver(ctx, off)
+	if err != nil || !needed {
 		return err
 	}
 	r := *p.other.Load()
-	if r.ID == "" || !p.silent.Load() || r.off() && !p.Unsure() {
-		return nil
-	}
-	if !slices.ContainsFunc(off, func(name string) bool { return strings.EqualFold(name, r.name()) }) {
-		return fmt.Errorf("%w: the server that does not answer is %s; if that is off, say --%[2]s-is-off", consensus.ErrConflict, r.name())
-	}
-	if r.Joining {
-		return p.checkJoining(r)
-	}
 	if !r.off() {
-		if err := p.checkNoThirdVoter(ctx); err != nil {
-			return err
-		}
 		r.Due = goOnAlone
 	}
 	r.SaidOff, r.Boot = time.Now(), p.cfg.Boot
 	p.cfg.Logger.Warn("this node goes on alone: the other server is said to be off", "other", r.name())
 	return p.save(r)
+}
+
+// CheckTakeOver returns the refusal that TakeOver would return.
+func (p *Pair) CheckTakeOver(ctx context.Context, off []string) error {
+	p.change.Lock()
+	defer p.change.Unlock()
+	_, err := p.needsTakeOver(ctx, off)
+	return err
+}
+
+// needsTakeOver asks the other node, and reports whether this one has to record that it is off.
+func (p *Pair) needsTakeOver(ctx context.Context, off []string) (bool, error) {
+	if err := p.poll(ctx); err != nil {
+		return false, err
+	}
+	switch r := *p.other.Load(); {
+	case r.ID == "" || !p.silent.Load() || r.off() && !p.Unsure():
+		return false, nil
+	case !slices.ContainsFunc(off, func(name string) bool { return strings.EqualFold(name, r.name()) }):
+		return false, fmt.Errorf("%w: the server that does not answer is %s; if that is off, say --%[2]s-is-off", consensus.ErrConflict, r.name())
+	case r.Joining:
+		return false, p.checkJoining(r)
+	case !r.off():
+		return true, p.checkNoThirdVoter(ctx)
+	}
+	return true, nil
 }
 
 // checkJoining handles a takeover during a join. It refuses if the other node is the voter. If this

@@ -152,7 +152,7 @@ func (o *outage) remedy() (advice, command string) {
 		return "Ask the operator", "tarn share show " + o.first.GetId()
 	case o.why.GetCause() == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
 		if o.local != "" { // a failover of the host takes no local copy
-			command = "tarn replica promote " + o.local + " --force --reason 'its pool is lost' --wait"
+			command = "tarn promote " + o.local + " --force --reason 'its pool is lost'"
 		}
 		return "Repair or import the pool, or run `" + command + "`. If the pool has another name now, run `tarn setup --reclaim NEW --was OLD` on the host", command
 	case o.host.GetEvacuated():

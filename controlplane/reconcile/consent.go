@@ -107,7 +107,7 @@ func Objection(policy Policy, view *raftfsm.View, observed *observe.Snapshot, ta
 // Repetition returns the shell command with which an operator gives this consent to a forced
 // promotion.
 func Repetition(replicaID, opID string, consent *tarnv1.Consent, attest bool) string {
-	text := "tarn replica promote " + replicaID + " --force"
+	text := "tarn promote " + replicaID + " --force"
 	if opID != "" {
 		text += " --op-id " + opID
 	}

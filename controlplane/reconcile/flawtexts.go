@@ -74,7 +74,8 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 	case flaw == flawUnreachable:
 		text.why, text.remedy = "clients would not reach it: "+r.view.ReplicaUnreachable(s.Share, rep), "correct that"
 	case flaw == flawLacksMember:
-		text.why, text.remedy = fmt.Sprintf("member %q has no copy there", r.uncopied(s, rep).GetName()), "`tarn group promote --force` goes without it"
+		text.why = fmt.Sprintf("member %q has no copy there", r.uncopied(s, rep).GetName())
+		text.remedy = "`tarn promote " + rep.GetId() + " --force --reason WHY` goes without it"
 	case flaw == flawLacksReachableSnapshot:
 		for _, lost := range s.lostSnapshots(report) {
 			if lost.GetReplicated() && r.replicaHolding(s, lost) != "" {

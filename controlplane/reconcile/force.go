@@ -29,7 +29,7 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 		return false
 	case awaitsSecond(p.GetSecond()):
 		if expired {
-			r.cancel(s, p.GetOpId(), target.GetId(), "nobody else has agreed to it since "+clock(p.GetSince().AsTime()), " Promote again, and let somebody else repeat it.")
+			r.cancel(s, p.GetOpId(), target.GetId(), "nobody else has agreed to it since "+stamp(p.GetSince().AsTime()), " Promote again, and let somebody else repeat it.")
 		}
 		return true
 	case r.obstacles(s, target) != 0, r.ownerSilent(s) && r.needsAttestation(s, p.GetAttestation()):

@@ -60,6 +60,6 @@ func (s *shareFacts) rolledBack(target *tarnv1.Replica) bool {
 // RollbackAdvice returns the text that explains why a planned promotion is impossible after the active
 // replica was rolled back, and lists the options.
 func RollbackAdvice(replicaID string) string {
-	return "the active replica was rolled back, and this copy has the newer data. To go on from them: `tarn replica promote " + replicaID +
+	return "the active replica was rolled back, and this copy has the newer data. To go on from them: `tarn promote " + replicaID +
 		" --force --reason 'mistaken rollback'`. To keep the rollback, write to the share, and promote when the copy is in sync"
 }

@@ -59,7 +59,7 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "files of the share are open on the host of the active replica"+opened+by, adviceOnOpen)
 		return
 	}
-	r.cancel(s, p.GetOpId(), target.GetId(), "the replica has not caught up since "+clock(p.GetSince().AsTime())+", and it waited for "+r.whyNotReady(s, target, false).Text, adviceOnLag)
+	r.cancel(s, p.GetOpId(), target.GetId(), "the replica has not caught up since "+stamp(p.GetSince().AsTime())+", and it waited for "+r.whyNotReady(s, target, false).Text, adviceOnLag)
 }
 
 // begin proposes the command that stops the owner for the prepared promotion.
@@ -124,5 +124,3 @@ func (r *round) acceptableLag(s *shareFacts) time.Duration {
 	}
 	return max(littleBehind, assignment.RPO(s.Share))
 }
-
-func clock(t time.Time) string { return t.UTC().Format("15:04:05 UTC") }

@@ -59,6 +59,6 @@ func (r *round) announcePurge(o *tarnv1.PurgeOrder) {
 		CreatedAt: timestamppb.New(r.now), ExpiresAt: r.until(r.policy.MessageTTL),
 		ResourceType: "SHARE", ResourceId: share.GetId(),
 		UserMessage: "Data that had been kept aside when the share's history forked were destroyed on an operator's order of " +
-			o.GetRequestedAt().AsTime().UTC().Format("2006-01-02 15:04:05Z") + ": " + o.GetReason(),
+			stamp(o.GetRequestedAt().AsTime()) + ": " + o.GetReason(),
 	})
 }

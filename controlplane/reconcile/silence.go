@@ -25,7 +25,7 @@ func (f Forecast) Refusal(replicaID string, operator bool) string {
 	if f.Obstacle != "" {
 		return silence + "this replica could not take over by force either: " + f.Obstacle
 	}
-	command := "tarn replica promote " + replicaID + " --force --reason WHY"
+	command := "tarn promote " + replicaID + " --force --reason WHY"
 	switch f.Missing {
 	case tarnv1.MissingProof_MISSING_PROOF_ATTESTATION:
 		then += "when somebody has made sure that it is off"

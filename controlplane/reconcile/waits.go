@@ -62,7 +62,7 @@ func (r *round) preparingFor(s *shareFacts, detail bool) Wait {
 		return leaderBegins
 	}
 	_, _, until := r.policy.Deadline(s.fencing)
-	w.Text += "; nothing was stopped, and it ends by itself at " + clock(until)
+	w.Text += "; nothing was stopped, and it ends by itself at " + stamp(until)
 	return w
 }
 

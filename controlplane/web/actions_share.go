@@ -52,7 +52,7 @@ func previewPromote(v *visit) (*preview, error) {
 	from, to := r.Share.place(r.Share.GetFencing().GetOwnerReplicaId()), display.Place(r)
 	p := r.Share.preview("Promote the replica on "+to, "Promote")
 	req := &tarnv1.PromoteReplicaRequest{Id: r.GetId(), OpId: newID()}
-	p.Request, p.Command, p.Obstacle = req, "tarn replica promote "+r.GetId()+" --wait", plan.GetObstacle()
+	p.Request, p.Command, p.Obstacle = req, "tarn promote "+r.GetId(), plan.GetObstacle()
 	if silent := plan.GetOwnerSilent(); silent != nil {
 		req.Force, req.Consent = true, plan.GetConsent()
 		p.Title, p.Button, p.Obstacle = "Fail over to "+to, "Fail over", plan.GetForcedObstacle()

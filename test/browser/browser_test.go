@@ -190,7 +190,7 @@ func (s *story) watchPromotion() {
 
 func (s *story) promoteByButton() {
 	s.press("#replicas a", "Promote")
-	s.preview("Nothing is lost", "tarn replica promote")
+	s.preview("Nothing is lost", "tarn promote")
 	s.look("promote")
 	s.confirm("reason", "back to the first zone")
 	s.writesIn("az1")

@@ -233,7 +233,7 @@ func printWelcome(a *App, cluster *dev.Cluster, took time.Duration) {
 		"  tarn share show web                 # with the command that mounts it\n"+
 		"  tarn replica create web --zone az2 --wait\n"+
 		files+
-		"  tarn replica promote web/az2 --wait\n"+
+		"  tarn promote web --to az2\n"+
 		"  tarn dev status | kill NODE | start NODE | stop NODE | cont NODE\n\n"+
 		writable+
 		"Ctrl-C stops the cluster; `tarn dev` with the same state continues it.\n")

@@ -131,13 +131,14 @@ func (ringOfTests) Exchange(*tarnv1.ExchangeGossipRequest) (*tarnv1.ExchangeGoss
 // threeVotes is the quorum of a node that is not one of two.
 type threeVotes struct{}
 
-func (threeVotes) Node() (*tarnv1.ControlNode, error)       { return &tarnv1.ControlNode{}, nil }
-func (threeVotes) ThirdVote(*raftfsm.View) bool             { return true }
-func (threeVotes) TakeOver(context.Context, []string) error { return nil }
-func (threeVotes) Unsure() bool                             { return false }
-func (threeVotes) Advice() string                           { return "" }
-func (threeVotes) Excludes(string) bool                     { return false }
-func (threeVotes) Forget(string) error                      { return nil }
+func (threeVotes) Node() (*tarnv1.ControlNode, error)            { return &tarnv1.ControlNode{}, nil }
+func (threeVotes) ThirdVote(*raftfsm.View) bool                  { return true }
+func (threeVotes) TakeOver(context.Context, []string) error      { return nil }
+func (threeVotes) CheckTakeOver(context.Context, []string) error { return nil }
+func (threeVotes) Unsure() bool                                  { return false }
+func (threeVotes) Advice() string                                { return "" }
+func (threeVotes) Excludes(string) bool                          { return false }
+func (threeVotes) Forget(string) error                           { return nil }
 
 // Auditor is an audit file in memory that can be made to fail like a full disk.
 type Auditor struct {

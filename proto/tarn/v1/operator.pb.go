@@ -4782,7 +4782,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x0eRemoveLostHost\x12\x1e.tarn.v1.RemoveLostHostRequest\x1a\x0e.tarn.v1.Empty\x12B\n" +
 	"\tListPools\x12\x19.tarn.v1.ListPoolsRequest\x1a\x1a.tarn.v1.ListPoolsResponse\x12f\n" +
 	"\x15ListAvailabilityZones\x12%.tarn.v1.ListAvailabilityZonesRequest\x1a&.tarn.v1.ListAvailabilityZonesResponse\x12B\n" +
-	"\tListZones\x12\x19.tarn.v1.ListZonesRequest\x1a\x1a.tarn.v1.ListZonesResponse2\xf2\v\n" +
+	"\tListZones\x12\x19.tarn.v1.ListZonesRequest\x1a\x1a.tarn.v1.ListZonesResponse2\xb3\f\n" +
 	"\x0fOperatorService\x12>\n" +
 	"\tGetStatus\x12\x19.tarn.v1.GetStatusRequest\x1a\x16.tarn.v1.ClusterStatus\x12T\n" +
 	"\x0fListRaftServers\x12\x1f.tarn.v1.ListRaftServersRequest\x1a .tarn.v1.ListRaftServersResponse\x12P\n" +
@@ -4808,7 +4808,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x0fRotateGossipKey\x12\x1f.tarn.v1.RotateGossipKeyRequest\x1a\x13.tarn.v1.GossipKeys\x12Q\n" +
 	"\x0eExchangeGossip\x12\x1e.tarn.v1.ExchangeGossipRequest\x1a\x1f.tarn.v1.ExchangeGossipResponse\x128\n" +
 	"\aGetNode\x12\x17.tarn.v1.GetNodeRequest\x1a\x14.tarn.v1.ControlNode\x12:\n" +
-	"\bTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode2\xbc\x01\n" +
+	"\bTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode\x12?\n" +
+	"\rCheckTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode2\xbc\x01\n" +
 	"\vJoinService\x123\n" +
 	"\x04Join\x12\x14.tarn.v1.JoinRequest\x1a\x15.tarn.v1.JoinResponse\x126\n" +
 	"\x05Renew\x12\x15.tarn.v1.RenewRequest\x1a\x16.tarn.v1.RenewResponse\x12@\n" +
@@ -5029,52 +5030,54 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	46,  // 106: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
 	52,  // 107: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
 	56,  // 108: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	48,  // 109: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	49,  // 110: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	57,  // 111: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	61,  // 112: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 113: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	61,  // 114: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	61,  // 115: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	61,  // 116: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 117: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 118: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 119: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	84,  // 120: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	84,  // 121: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	84,  // 122: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	61,  // 123: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	85,  // 124: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	85,  // 125: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
-	13,  // 126: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	16,  // 127: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	86,  // 128: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	18,  // 129: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	21,  // 130: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 131: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 132: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	25,  // 133: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	33,  // 134: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	85,  // 135: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	27,  // 136: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	29,  // 137: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	37,  // 138: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	40,  // 139: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	37,  // 140: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	36,  // 141: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	75,  // 142: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	75,  // 143: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	43,  // 144: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	87,  // 145: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	87,  // 146: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	47,  // 147: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	53,  // 148: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	53,  // 149: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	51,  // 150: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	50,  // 151: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	50,  // 152: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	112, // [112:153] is the sub-list for method output_type
-	71,  // [71:112] is the sub-list for method input_type
+	56,  // 109: tarn.v1.OperatorService.CheckTakeOver:input_type -> tarn.v1.TakeOverRequest
+	48,  // 110: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	49,  // 111: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	57,  // 112: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	61,  // 113: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 114: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	61,  // 115: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	61,  // 116: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	61,  // 117: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 118: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 119: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 120: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	84,  // 121: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	84,  // 122: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	84,  // 123: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	61,  // 124: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	85,  // 125: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	85,  // 126: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
+	13,  // 127: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	16,  // 128: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	86,  // 129: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	18,  // 130: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	21,  // 131: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 132: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 133: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	25,  // 134: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	33,  // 135: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	85,  // 136: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	27,  // 137: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	29,  // 138: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	37,  // 139: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	40,  // 140: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	37,  // 141: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	36,  // 142: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	75,  // 143: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	75,  // 144: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	43,  // 145: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	87,  // 146: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	87,  // 147: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	47,  // 148: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	53,  // 149: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	53,  // 150: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	53,  // 151: tarn.v1.OperatorService.CheckTakeOver:output_type -> tarn.v1.ControlNode
+	51,  // 152: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	50,  // 153: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	50,  // 154: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	113, // [113:155] is the sub-list for method output_type
+	71,  // [71:113] is the sub-list for method input_type
 	71,  // [71:71] is the sub-list for extension type_name
 	71,  // [71:71] is the sub-list for extension extendee
 	0,   // [0:71] is the sub-list for field type_name

@@ -138,6 +138,73 @@ func (Condition) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{1}
 }
 
+// RecoveryVerdict says whether a recovery brings all that it was asked for. CheckRecovery compares the result with the plan.
+type RecoveryVerdict int32
+
+const (
+	RecoveryVerdict_RECOVERY_VERDICT_UNSPECIFIED RecoveryVerdict = 0
+	RecoveryVerdict_RECOVERY_VERDICT_COMPLETE    RecoveryVerdict = 1
+	// A share has an obstacle.
+	RecoveryVerdict_RECOVERY_VERDICT_OBSTACLE RecoveryVerdict = 2
+	// Some copies that are left behind are marked as missing.
+	RecoveryVerdict_RECOVERY_VERDICT_MISSING RecoveryVerdict = 3
+	// A lost share has no copy here that fits, and may have one on another pool.
+	RecoveryVerdict_RECOVERY_VERDICT_ELSEWHERE RecoveryVerdict = 4
+	// No share comes back.
+	RecoveryVerdict_RECOVERY_VERDICT_NOTHING RecoveryVerdict = 5
+	// Some copies have no description, and may be of lost shares.
+	RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED RecoveryVerdict = 6
+)
+
+// Enum value maps for RecoveryVerdict.
+var (
+	RecoveryVerdict_name = map[int32]string{
+		0: "RECOVERY_VERDICT_UNSPECIFIED",
+		1: "RECOVERY_VERDICT_COMPLETE",
+		2: "RECOVERY_VERDICT_OBSTACLE",
+		3: "RECOVERY_VERDICT_MISSING",
+		4: "RECOVERY_VERDICT_ELSEWHERE",
+		5: "RECOVERY_VERDICT_NOTHING",
+		6: "RECOVERY_VERDICT_UNLABELLED",
+	}
+	RecoveryVerdict_value = map[string]int32{
+		"RECOVERY_VERDICT_UNSPECIFIED": 0,
+		"RECOVERY_VERDICT_COMPLETE":    1,
+		"RECOVERY_VERDICT_OBSTACLE":    2,
+		"RECOVERY_VERDICT_MISSING":     3,
+		"RECOVERY_VERDICT_ELSEWHERE":   4,
+		"RECOVERY_VERDICT_NOTHING":     5,
+		"RECOVERY_VERDICT_UNLABELLED":  6,
+	}
+)
+
+func (x RecoveryVerdict) Enum() *RecoveryVerdict {
+	p := new(RecoveryVerdict)
+	*p = x
+	return p
+}
+
+func (x RecoveryVerdict) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RecoveryVerdict) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_shares_proto_enumTypes[2].Descriptor()
+}
+
+func (RecoveryVerdict) Type() protoreflect.EnumType {
+	return &file_tarn_v1_shares_proto_enumTypes[2]
+}
+
+func (x RecoveryVerdict) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RecoveryVerdict.Descriptor instead.
+func (RecoveryVerdict) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{2}
+}
+
 type RecoveryKind int32
 
 const (
@@ -181,11 +248,11 @@ func (x RecoveryKind) String() string {
 }
 
 func (RecoveryKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_shares_proto_enumTypes[2].Descriptor()
+	return file_tarn_v1_shares_proto_enumTypes[3].Descriptor()
 }
 
 func (RecoveryKind) Type() protoreflect.EnumType {
-	return &file_tarn_v1_shares_proto_enumTypes[2]
+	return &file_tarn_v1_shares_proto_enumTypes[3]
 }
 
 func (x RecoveryKind) Number() protoreflect.EnumNumber {
@@ -194,7 +261,7 @@ func (x RecoveryKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RecoveryKind.Descriptor instead.
 func (RecoveryKind) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{2}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{3}
 }
 
 type LeftReason int32
@@ -264,11 +331,11 @@ func (x LeftReason) String() string {
 }
 
 func (LeftReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_shares_proto_enumTypes[3].Descriptor()
+	return file_tarn_v1_shares_proto_enumTypes[4].Descriptor()
 }
 
 func (LeftReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_shares_proto_enumTypes[3]
+	return &file_tarn_v1_shares_proto_enumTypes[4]
 }
 
 func (x LeftReason) Number() protoreflect.EnumNumber {
@@ -277,7 +344,7 @@ func (x LeftReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LeftReason.Descriptor instead.
 func (LeftReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{4}
 }
 
 type Empty struct {
@@ -3771,7 +3838,9 @@ type Recovery struct {
 	Shares []*RecoveredShare      `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
 	Left   []*LeftCopy            `protobuf:"bytes,2,rep,name=left,proto3" json:"left,omitempty"`
 	// The pools of the copies' host that are not imported.
-	AbsentPools   []string `protobuf:"bytes,3,rep,name=absent_pools,json=absentPools,proto3" json:"absent_pools,omitempty"`
+	AbsentPools []string `protobuf:"bytes,3,rep,name=absent_pools,json=absentPools,proto3" json:"absent_pools,omitempty"`
+	// Unspecified for a list, and from a node before 0.8.
+	Verdict       RecoveryVerdict `protobuf:"varint,550,opt,name=verdict,proto3,enum=tarn.v1.RecoveryVerdict" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3825,6 +3894,13 @@ func (x *Recovery) GetAbsentPools() []string {
 		return x.AbsentPools
 	}
 	return nil
+}
+
+func (x *Recovery) GetVerdict() RecoveryVerdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return RecoveryVerdict_RECOVERY_VERDICT_UNSPECIFIED
 }
 
 // RecoveredShare is a share or a group that comes back.
@@ -8258,11 +8334,12 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"consistent\x12\x15\n" +
 	"\x05alone\x18\xb8\x03 \x01(\bR\x05alone\x12\x13\n" +
 	"\x04list\x18\xb9\x03 \x01(\bR\x04list\x12(\n" +
-	"\x0fwithout_history\x18\xc2\x03 \x01(\bR\x0ewithoutHistory\"\x85\x01\n" +
+	"\x0fwithout_history\x18\xc2\x03 \x01(\bR\x0ewithoutHistory\"\xba\x01\n" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
-	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\"\xba\x06\n" +
+	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\x123\n" +
+	"\averdict\x18\xa6\x04 \x01(\x0e2\x18.tarn.v1.RecoveryVerdictR\averdict\"\xba\x06\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -8619,7 +8696,15 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0eCONDITION_BUSY\x10\x03\x12\x15\n" +
 	"\x11CONDITION_UNKNOWN\x10\x04\x12\x15\n" +
 	"\x11CONDITION_WARNING\x10\x05\x12\x16\n" +
-	"\x12CONDITION_CRITICAL\x10\x06*\x8e\x01\n" +
+	"\x12CONDITION_CRITICAL\x10\x06*\xee\x01\n" +
+	"\x0fRecoveryVerdict\x12 \n" +
+	"\x1cRECOVERY_VERDICT_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19RECOVERY_VERDICT_COMPLETE\x10\x01\x12\x1d\n" +
+	"\x19RECOVERY_VERDICT_OBSTACLE\x10\x02\x12\x1c\n" +
+	"\x18RECOVERY_VERDICT_MISSING\x10\x03\x12\x1e\n" +
+	"\x1aRECOVERY_VERDICT_ELSEWHERE\x10\x04\x12\x1c\n" +
+	"\x18RECOVERY_VERDICT_NOTHING\x10\x05\x12\x1f\n" +
+	"\x1bRECOVERY_VERDICT_UNLABELLED\x10\x06*\x8e\x01\n" +
 	"\fRecoveryKind\x12\x1d\n" +
 	"\x19RECOVERY_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RECOVERY_KIND_LOST\x10\x01\x12\x17\n" +
@@ -8675,7 +8760,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xcc\x11\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\x8e\x12\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -8683,6 +8768,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\fListReplicas\x12\x1c.tarn.v1.ListReplicasRequest\x1a\x1d.tarn.v1.ListReplicasResponse\x12Q\n" +
 	"\x0ePromoteReplica\x12\x1e.tarn.v1.PromoteReplicaRequest\x1a\x1f.tarn.v1.PromoteReplicaResponse\x12B\n" +
 	"\x10PreviewPromotion\x12\x13.tarn.v1.GetRequest\x1a\x19.tarn.v1.PromotionPreview\x12@\n" +
+	"\x0eCheckPromotion\x12\x1e.tarn.v1.PromoteReplicaRequest\x1a\x0e.tarn.v1.Empty\x12@\n" +
 	"\fGetPromotion\x12\x1c.tarn.v1.GetPromotionRequest\x1a\x12.tarn.v1.Promotion\x12Q\n" +
 	"\x0eListPromotions\x12\x1e.tarn.v1.ListPromotionsRequest\x1a\x1f.tarn.v1.ListPromotionsResponse\x12D\n" +
 	"\x0fCancelPromotion\x12\x1f.tarn.v1.CancelPromotionRequest\x1a\x10.tarn.v1.Replica\x126\n" +
@@ -8760,475 +8846,479 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_shares_proto_rawDescData
 }
 
-var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
-	(RecoveryKind)(0),                     // 2: tarn.v1.RecoveryKind
-	(LeftReason)(0),                       // 3: tarn.v1.LeftReason
-	(*Empty)(nil),                         // 4: tarn.v1.Empty
-	(*GetRequest)(nil),                    // 5: tarn.v1.GetRequest
-	(*CreateShareTypeRequest)(nil),        // 6: tarn.v1.CreateShareTypeRequest
-	(*ListShareTypesRequest)(nil),         // 7: tarn.v1.ListShareTypesRequest
-	(*ListShareTypesResponse)(nil),        // 8: tarn.v1.ListShareTypesResponse
-	(*UpdateShareTypeRequest)(nil),        // 9: tarn.v1.UpdateShareTypeRequest
-	(*SetExtraSpecsRequest)(nil),          // 10: tarn.v1.SetExtraSpecsRequest
-	(*UnsetExtraSpecsRequest)(nil),        // 11: tarn.v1.UnsetExtraSpecsRequest
-	(*ProjectAccessRequest)(nil),          // 12: tarn.v1.ProjectAccessRequest
-	(*CreateShareRequest)(nil),            // 13: tarn.v1.CreateShareRequest
-	(*ManageShareRequest)(nil),            // 14: tarn.v1.ManageShareRequest
-	(*ManageSharePreviewRequest)(nil),     // 15: tarn.v1.ManageSharePreviewRequest
-	(*ManageReplicaPreviewRequest)(nil),   // 16: tarn.v1.ManageReplicaPreviewRequest
-	(*ManagePreview)(nil),                 // 17: tarn.v1.ManagePreview
-	(*ReplicateDatasetRequest)(nil),       // 18: tarn.v1.ReplicateDatasetRequest
-	(*ReplicateDatasetResponse)(nil),      // 19: tarn.v1.ReplicateDatasetResponse
-	(*ReplicatePlan)(nil),                 // 20: tarn.v1.ReplicatePlan
-	(*UnmanageShareRequest)(nil),          // 21: tarn.v1.UnmanageShareRequest
-	(*ListSharesRequest)(nil),             // 22: tarn.v1.ListSharesRequest
-	(*ListSharesResponse)(nil),            // 23: tarn.v1.ListSharesResponse
-	(*ConditionCount)(nil),                // 24: tarn.v1.ConditionCount
-	(*UpdateShareRequest)(nil),            // 25: tarn.v1.UpdateShareRequest
-	(*SetShareSpecsRequest)(nil),          // 26: tarn.v1.SetShareSpecsRequest
-	(*SetShareSpecsResponse)(nil),         // 27: tarn.v1.SetShareSpecsResponse
-	(*ShareSpecsChange)(nil),              // 28: tarn.v1.ShareSpecsChange
-	(*SpecChange)(nil),                    // 29: tarn.v1.SpecChange
-	(*UnmetPromise)(nil),                  // 30: tarn.v1.UnmetPromise
-	(*ApplyShareTypePreviewRequest)(nil),  // 31: tarn.v1.ApplyShareTypePreviewRequest
-	(*ApplyShareTypePreviewResponse)(nil), // 32: tarn.v1.ApplyShareTypePreviewResponse
-	(*DeleteShareRequest)(nil),            // 33: tarn.v1.DeleteShareRequest
-	(*SoftDeleteShareRequest)(nil),        // 34: tarn.v1.SoftDeleteShareRequest
-	(*RevertShareRequest)(nil),            // 35: tarn.v1.RevertShareRequest
-	(*ResizeShareRequest)(nil),            // 36: tarn.v1.ResizeShareRequest
-	(*AcknowledgeLossRequest)(nil),        // 37: tarn.v1.AcknowledgeLossRequest
-	(*SetMetadataRequest)(nil),            // 38: tarn.v1.SetMetadataRequest
-	(*UnsetMetadataRequest)(nil),          // 39: tarn.v1.UnsetMetadataRequest
-	(*ResetStatusRequest)(nil),            // 40: tarn.v1.ResetStatusRequest
-	(*ResetReplicaStateRequest)(nil),      // 41: tarn.v1.ResetReplicaStateRequest
-	(*ListExportLocationsResponse)(nil),   // 42: tarn.v1.ListExportLocationsResponse
-	(*CreateReplicaRequest)(nil),          // 43: tarn.v1.CreateReplicaRequest
-	(*SetReplicaOffsiteRequest)(nil),      // 44: tarn.v1.SetReplicaOffsiteRequest
-	(*RecoverReplicaRequest)(nil),         // 45: tarn.v1.RecoverReplicaRequest
-	(*RecoverSharesRequest)(nil),          // 46: tarn.v1.RecoverSharesRequest
-	(*Recovery)(nil),                      // 47: tarn.v1.Recovery
-	(*RecoveredShare)(nil),                // 48: tarn.v1.RecoveredShare
-	(*NewerCopy)(nil),                     // 49: tarn.v1.NewerCopy
-	(*RecoveredDataset)(nil),              // 50: tarn.v1.RecoveredDataset
-	(*LeftCopy)(nil),                      // 51: tarn.v1.LeftCopy
-	(*SetReplicaKeepRequest)(nil),         // 52: tarn.v1.SetReplicaKeepRequest
-	(*ListReplicasRequest)(nil),           // 53: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 54: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 55: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 56: tarn.v1.PromoteReplicaResponse
-	(*PromotionPreview)(nil),              // 57: tarn.v1.PromotionPreview
-	(*GetPromotionRequest)(nil),           // 58: tarn.v1.GetPromotionRequest
-	(*ListPromotionsRequest)(nil),         // 59: tarn.v1.ListPromotionsRequest
-	(*ListPromotionsResponse)(nil),        // 60: tarn.v1.ListPromotionsResponse
-	(*CancelPromotionRequest)(nil),        // 61: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 62: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 63: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 64: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 65: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 66: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 67: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 68: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 69: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 70: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 71: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 72: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 73: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 74: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 75: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 76: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 77: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 78: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 79: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 80: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 81: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 82: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 83: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 84: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 85: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 86: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 87: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 88: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 89: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 90: tarn.v1.ReplicaRetention
-	(*GetShareHistoryRequest)(nil),        // 91: tarn.v1.GetShareHistoryRequest
-	(*ShareHistory)(nil),                  // 92: tarn.v1.ShareHistory
-	(*HistorySource)(nil),                 // 93: tarn.v1.HistorySource
-	(*ListDivergentCopiesRequest)(nil),    // 94: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 95: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 96: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 97: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 98: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 99: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 100: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 101: tarn.v1.PurgeDivergentCopyRequest
-	(*MendReplicaRequest)(nil),            // 102: tarn.v1.MendReplicaRequest
-	(*MendReplicaResponse)(nil),           // 103: tarn.v1.MendReplicaResponse
-	nil,                                   // 104: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 105: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 106: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 107: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 108: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 109: tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	nil,                                   // 110: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 111: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 112: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 113: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 114: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 115: tarn.v1.RecoveredShare.RecordedEntry
-	nil,                                   // 116: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 117: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 118: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 119: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 120: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 121: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 122: tarn.v1.Tree
-	(*WantedCopy)(nil),                    // 123: tarn.v1.WantedCopy
-	(*durationpb.Duration)(nil),           // 124: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 125: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 126: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 127: tarn.v1.Share
-	(*AccessRule)(nil),                    // 128: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 129: tarn.v1.Replica
-	(Status)(0),                           // 130: tarn.v1.Status
-	(*FieldViolation)(nil),                // 131: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 132: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 133: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 134: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 135: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 136: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 137: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 138: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 139: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 140: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 141: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 142: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 143: tarn.v1.LockAction
-	(*Lock)(nil),                          // 144: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 145: tarn.v1.UserMessage
-	(*Host)(nil),                          // 146: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 147: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 148: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 149: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 150: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 151: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 152: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 153: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 154: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 155: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 156: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 157: tarn.v1.DivergentDetail
+	(RecoveryVerdict)(0),                  // 2: tarn.v1.RecoveryVerdict
+	(RecoveryKind)(0),                     // 3: tarn.v1.RecoveryKind
+	(LeftReason)(0),                       // 4: tarn.v1.LeftReason
+	(*Empty)(nil),                         // 5: tarn.v1.Empty
+	(*GetRequest)(nil),                    // 6: tarn.v1.GetRequest
+	(*CreateShareTypeRequest)(nil),        // 7: tarn.v1.CreateShareTypeRequest
+	(*ListShareTypesRequest)(nil),         // 8: tarn.v1.ListShareTypesRequest
+	(*ListShareTypesResponse)(nil),        // 9: tarn.v1.ListShareTypesResponse
+	(*UpdateShareTypeRequest)(nil),        // 10: tarn.v1.UpdateShareTypeRequest
+	(*SetExtraSpecsRequest)(nil),          // 11: tarn.v1.SetExtraSpecsRequest
+	(*UnsetExtraSpecsRequest)(nil),        // 12: tarn.v1.UnsetExtraSpecsRequest
+	(*ProjectAccessRequest)(nil),          // 13: tarn.v1.ProjectAccessRequest
+	(*CreateShareRequest)(nil),            // 14: tarn.v1.CreateShareRequest
+	(*ManageShareRequest)(nil),            // 15: tarn.v1.ManageShareRequest
+	(*ManageSharePreviewRequest)(nil),     // 16: tarn.v1.ManageSharePreviewRequest
+	(*ManageReplicaPreviewRequest)(nil),   // 17: tarn.v1.ManageReplicaPreviewRequest
+	(*ManagePreview)(nil),                 // 18: tarn.v1.ManagePreview
+	(*ReplicateDatasetRequest)(nil),       // 19: tarn.v1.ReplicateDatasetRequest
+	(*ReplicateDatasetResponse)(nil),      // 20: tarn.v1.ReplicateDatasetResponse
+	(*ReplicatePlan)(nil),                 // 21: tarn.v1.ReplicatePlan
+	(*UnmanageShareRequest)(nil),          // 22: tarn.v1.UnmanageShareRequest
+	(*ListSharesRequest)(nil),             // 23: tarn.v1.ListSharesRequest
+	(*ListSharesResponse)(nil),            // 24: tarn.v1.ListSharesResponse
+	(*ConditionCount)(nil),                // 25: tarn.v1.ConditionCount
+	(*UpdateShareRequest)(nil),            // 26: tarn.v1.UpdateShareRequest
+	(*SetShareSpecsRequest)(nil),          // 27: tarn.v1.SetShareSpecsRequest
+	(*SetShareSpecsResponse)(nil),         // 28: tarn.v1.SetShareSpecsResponse
+	(*ShareSpecsChange)(nil),              // 29: tarn.v1.ShareSpecsChange
+	(*SpecChange)(nil),                    // 30: tarn.v1.SpecChange
+	(*UnmetPromise)(nil),                  // 31: tarn.v1.UnmetPromise
+	(*ApplyShareTypePreviewRequest)(nil),  // 32: tarn.v1.ApplyShareTypePreviewRequest
+	(*ApplyShareTypePreviewResponse)(nil), // 33: tarn.v1.ApplyShareTypePreviewResponse
+	(*DeleteShareRequest)(nil),            // 34: tarn.v1.DeleteShareRequest
+	(*SoftDeleteShareRequest)(nil),        // 35: tarn.v1.SoftDeleteShareRequest
+	(*RevertShareRequest)(nil),            // 36: tarn.v1.RevertShareRequest
+	(*ResizeShareRequest)(nil),            // 37: tarn.v1.ResizeShareRequest
+	(*AcknowledgeLossRequest)(nil),        // 38: tarn.v1.AcknowledgeLossRequest
+	(*SetMetadataRequest)(nil),            // 39: tarn.v1.SetMetadataRequest
+	(*UnsetMetadataRequest)(nil),          // 40: tarn.v1.UnsetMetadataRequest
+	(*ResetStatusRequest)(nil),            // 41: tarn.v1.ResetStatusRequest
+	(*ResetReplicaStateRequest)(nil),      // 42: tarn.v1.ResetReplicaStateRequest
+	(*ListExportLocationsResponse)(nil),   // 43: tarn.v1.ListExportLocationsResponse
+	(*CreateReplicaRequest)(nil),          // 44: tarn.v1.CreateReplicaRequest
+	(*SetReplicaOffsiteRequest)(nil),      // 45: tarn.v1.SetReplicaOffsiteRequest
+	(*RecoverReplicaRequest)(nil),         // 46: tarn.v1.RecoverReplicaRequest
+	(*RecoverSharesRequest)(nil),          // 47: tarn.v1.RecoverSharesRequest
+	(*Recovery)(nil),                      // 48: tarn.v1.Recovery
+	(*RecoveredShare)(nil),                // 49: tarn.v1.RecoveredShare
+	(*NewerCopy)(nil),                     // 50: tarn.v1.NewerCopy
+	(*RecoveredDataset)(nil),              // 51: tarn.v1.RecoveredDataset
+	(*LeftCopy)(nil),                      // 52: tarn.v1.LeftCopy
+	(*SetReplicaKeepRequest)(nil),         // 53: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 54: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 55: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 56: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 57: tarn.v1.PromoteReplicaResponse
+	(*PromotionPreview)(nil),              // 58: tarn.v1.PromotionPreview
+	(*GetPromotionRequest)(nil),           // 59: tarn.v1.GetPromotionRequest
+	(*ListPromotionsRequest)(nil),         // 60: tarn.v1.ListPromotionsRequest
+	(*ListPromotionsResponse)(nil),        // 61: tarn.v1.ListPromotionsResponse
+	(*CancelPromotionRequest)(nil),        // 62: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 63: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 64: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 65: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 66: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 67: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 68: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 69: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 70: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 71: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 72: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 73: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 74: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 75: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 76: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 77: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 78: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 79: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 80: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 81: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 82: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 83: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 84: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 85: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 86: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 87: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 88: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 89: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 90: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 91: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 92: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 93: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 94: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 95: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 96: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 97: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 98: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 99: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 100: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 101: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 102: tarn.v1.PurgeDivergentCopyRequest
+	(*MendReplicaRequest)(nil),            // 103: tarn.v1.MendReplicaRequest
+	(*MendReplicaResponse)(nil),           // 104: tarn.v1.MendReplicaResponse
+	nil,                                   // 105: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 106: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 107: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 108: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 109: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 110: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 111: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 112: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 113: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 114: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 115: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 116: tarn.v1.RecoveredShare.RecordedEntry
+	nil,                                   // 117: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 118: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 119: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 120: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 121: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 122: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 123: tarn.v1.Tree
+	(*WantedCopy)(nil),                    // 124: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 125: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 126: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 127: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 128: tarn.v1.Share
+	(*AccessRule)(nil),                    // 129: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 130: tarn.v1.Replica
+	(Status)(0),                           // 131: tarn.v1.Status
+	(*FieldViolation)(nil),                // 132: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 133: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 134: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 135: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 136: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 137: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 138: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 139: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 140: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 141: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 142: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 143: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 144: tarn.v1.LockAction
+	(*Lock)(nil),                          // 145: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 146: tarn.v1.UserMessage
+	(*Host)(nil),                          // 147: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 148: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 149: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 150: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 151: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 152: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 153: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 154: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 155: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 156: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 157: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 158: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	104, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	105, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	120, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	105, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	106, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	107, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	121, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	108, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	122, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	109, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	123, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
-	14,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	124, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	110, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	124, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	125, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	126, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	125, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	124, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	18,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	20,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	127, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	128, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	129, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	17,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	121, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	106, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	107, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	108, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	122, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	109, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	123, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	110, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	124, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	15,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
+	125, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	111, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	125, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	126, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	127, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	126, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	125, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	19,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	21,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	128, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	129, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	130, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	18,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	0,   // 26: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	130, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	111, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	127, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	24,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	131, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	112, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	128, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	25,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
 	1,   // 31: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	112, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	127, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	28,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	29,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	131, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	30,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	113, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	128, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	29,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	30,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	132, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	31,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
 	0,   // 38: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	28,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	121, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	113, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	130, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	132, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	133, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	114, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	134, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	134, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	121, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
-	48,  // 49: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	51,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 51: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	121, // 52: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	115, // 53: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	121, // 54: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	50,  // 55: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	49,  // 56: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
-	121, // 57: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
-	135, // 58: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
-	3,   // 59: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	121, // 60: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 61: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	132, // 62: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	130, // 63: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	129, // 64: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	136, // 65: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	124, // 66: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	129, // 67: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	137, // 68: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	136, // 69: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 70: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 71: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	138, // 72: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	116, // 73: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	121, // 74: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	117, // 75: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 76: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	130, // 77: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	139, // 78: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	140, // 79: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 80: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	141, // 81: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	142, // 82: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	118, // 83: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	143, // 84: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	143, // 85: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 86: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	144, // 87: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	143, // 88: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 89: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	128, // 90: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	142, // 91: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	140, // 92: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	119, // 93: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 94: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	145, // 95: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	124, // 96: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	87,  // 97: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	121, // 98: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	127, // 99: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	129, // 100: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	139, // 101: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	145, // 102: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	146, // 103: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	124, // 104: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	90,  // 105: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	124, // 106: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	132, // 107: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	147, // 108: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	121, // 109: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	124, // 110: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	148, // 111: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	93,  // 112: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	149, // 113: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 114: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	150, // 115: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 116: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	151, // 117: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	124, // 118: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	152, // 119: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	153, // 120: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	6,   // 121: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	5,   // 122: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	7,   // 123: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	9,   // 124: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	5,   // 125: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	10,  // 126: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	11,  // 127: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	12,  // 128: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	12,  // 129: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	31,  // 130: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	31,  // 131: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	13,  // 132: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	5,   // 133: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	22,  // 134: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	25,  // 135: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	26,  // 136: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	33,  // 137: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	34,  // 138: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	5,   // 139: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	35,  // 140: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	36,  // 141: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	36,  // 142: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	38,  // 143: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 144: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	14,  // 145: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	15,  // 146: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	18,  // 147: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	21,  // 148: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	40,  // 149: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	37,  // 150: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	5,   // 151: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	88,  // 152: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	91,  // 153: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	43,  // 154: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	5,   // 155: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	53,  // 156: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	55,  // 157: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	5,   // 158: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	58,  // 159: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	59,  // 160: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	61,  // 161: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	5,   // 162: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	40,  // 163: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	41,  // 164: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	62,  // 165: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	16,  // 166: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	63,  // 167: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	38,  // 168: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	39,  // 169: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	52,  // 170: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	44,  // 171: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	45,  // 172: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	46,  // 173: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	102, // 174: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	154, // 175: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	5,   // 176: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	94,  // 177: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	100, // 178: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	101, // 179: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	96,  // 180: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	98,  // 181: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	98,  // 182: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	99,  // 183: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	64,  // 184: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	5,   // 185: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	67,  // 186: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	69,  // 187: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	70,  // 188: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	65,  // 189: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	66,  // 190: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	40,  // 191: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	5,   // 192: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	71,  // 193: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	73,  // 194: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	5,   // 195: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	78,  // 196: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	80,  // 197: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	5,   // 198: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	74,  // 199: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	5,   // 200: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	75,  // 201: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	77,  // 202: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	5,   // 203: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	81,  // 204: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	155, // 205: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	81,  // 206: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	5,   // 207: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	83,  // 208: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	5,   // 209: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	85,  // 210: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	120, // 211: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	120, // 212: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	8,   // 213: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	120, // 214: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	4,   // 215: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	120, // 216: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	120, // 217: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	120, // 218: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	120, // 219: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	32,  // 220: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	32,  // 221: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	127, // 222: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	127, // 223: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	23,  // 224: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	127, // 225: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	27,  // 226: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	4,   // 227: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	127, // 228: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	127, // 229: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	127, // 230: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	127, // 231: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	127, // 232: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	127, // 233: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	127, // 234: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	127, // 235: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	17,  // 236: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	19,  // 237: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	127, // 238: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	127, // 239: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	127, // 240: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	42,  // 241: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	89,  // 242: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	92,  // 243: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	129, // 244: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	129, // 245: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	54,  // 246: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	56,  // 247: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	57,  // 248: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	138, // 249: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	60,  // 250: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	129, // 251: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	129, // 252: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	129, // 253: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	129, // 254: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	4,   // 255: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	17,  // 256: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	129, // 257: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	129, // 258: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	129, // 259: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	129, // 260: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	129, // 261: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	129, // 262: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	47,  // 263: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	103, // 264: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	156, // 265: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	42,  // 266: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	95,  // 267: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	157, // 268: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	150, // 269: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	97,  // 270: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	129, // 271: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	127, // 272: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	151, // 273: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	139, // 274: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	139, // 275: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	68,  // 276: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	139, // 277: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	4,   // 278: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	139, // 279: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	139, // 280: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	139, // 281: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	141, // 282: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	72,  // 283: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	128, // 284: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	128, // 285: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	79,  // 286: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	128, // 287: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	4,   // 288: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	144, // 289: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	144, // 290: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	76,  // 291: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	144, // 292: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	4,   // 293: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	82,  // 294: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	82,  // 295: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	4,   // 296: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	145, // 297: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	84,  // 298: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	4,   // 299: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	86,  // 300: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	211, // [211:301] is the sub-list for method output_type
-	121, // [121:211] is the sub-list for method input_type
-	121, // [121:121] is the sub-list for extension type_name
-	121, // [121:121] is the sub-list for extension extendee
-	0,   // [0:121] is the sub-list for field type_name
+	29,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	122, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	114, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	131, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	133, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	134, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	115, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	135, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	135, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	122, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	49,  // 49: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	52,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 51: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
+	3,   // 52: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	122, // 53: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	116, // 54: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	122, // 55: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	51,  // 56: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	50,  // 57: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
+	122, // 58: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
+	136, // 59: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	4,   // 60: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	122, // 61: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 62: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	133, // 63: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	131, // 64: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	130, // 65: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	137, // 66: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	125, // 67: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	130, // 68: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	138, // 69: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	137, // 70: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 71: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 72: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	139, // 73: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	117, // 74: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	122, // 75: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	118, // 76: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 77: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	131, // 78: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	140, // 79: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	141, // 80: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 81: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	142, // 82: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	143, // 83: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	119, // 84: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	144, // 85: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	144, // 86: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 87: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	145, // 88: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	144, // 89: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 90: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	129, // 91: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	143, // 92: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	141, // 93: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	120, // 94: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 95: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	146, // 96: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	125, // 97: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 98: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	122, // 99: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	128, // 100: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	130, // 101: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	140, // 102: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	146, // 103: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	147, // 104: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	125, // 105: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	91,  // 106: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	125, // 107: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	133, // 108: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	148, // 109: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	122, // 110: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	125, // 111: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	149, // 112: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	94,  // 113: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	150, // 114: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 115: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	151, // 116: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 117: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	152, // 118: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	125, // 119: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	153, // 120: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	154, // 121: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	7,   // 122: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	6,   // 123: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	8,   // 124: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	10,  // 125: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	6,   // 126: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	11,  // 127: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	12,  // 128: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	13,  // 129: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	13,  // 130: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	32,  // 131: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	32,  // 132: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	14,  // 133: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	6,   // 134: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	23,  // 135: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	26,  // 136: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	27,  // 137: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	34,  // 138: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	35,  // 139: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	6,   // 140: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	36,  // 141: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	37,  // 142: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	37,  // 143: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	39,  // 144: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	40,  // 145: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	15,  // 146: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	16,  // 147: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	19,  // 148: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	22,  // 149: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	41,  // 150: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	38,  // 151: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	6,   // 152: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	89,  // 153: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	92,  // 154: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	44,  // 155: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	6,   // 156: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	54,  // 157: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	56,  // 158: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	6,   // 159: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	56,  // 160: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
+	59,  // 161: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	60,  // 162: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	62,  // 163: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	6,   // 164: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	41,  // 165: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	42,  // 166: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	63,  // 167: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	17,  // 168: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	64,  // 169: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	39,  // 170: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	40,  // 171: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	53,  // 172: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	45,  // 173: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	46,  // 174: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	47,  // 175: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	103, // 176: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	155, // 177: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	6,   // 178: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	95,  // 179: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	101, // 180: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	102, // 181: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	97,  // 182: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	99,  // 183: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	99,  // 184: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	100, // 185: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	65,  // 186: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	6,   // 187: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	68,  // 188: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	70,  // 189: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	71,  // 190: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	66,  // 191: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	67,  // 192: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	41,  // 193: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	6,   // 194: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	72,  // 195: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	74,  // 196: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	6,   // 197: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	79,  // 198: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	81,  // 199: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	6,   // 200: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	75,  // 201: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	6,   // 202: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	76,  // 203: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	78,  // 204: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	6,   // 205: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	82,  // 206: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	156, // 207: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	82,  // 208: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	6,   // 209: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	84,  // 210: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	6,   // 211: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	86,  // 212: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	121, // 213: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	121, // 214: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	9,   // 215: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	121, // 216: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	5,   // 217: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	121, // 218: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	121, // 219: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	121, // 220: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	121, // 221: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	33,  // 222: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	33,  // 223: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	128, // 224: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	128, // 225: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	24,  // 226: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	128, // 227: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	28,  // 228: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	5,   // 229: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	128, // 230: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	128, // 231: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	128, // 232: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	128, // 233: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	128, // 234: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	128, // 235: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	128, // 236: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	128, // 237: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	18,  // 238: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	20,  // 239: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	128, // 240: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	128, // 241: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	128, // 242: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	43,  // 243: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	90,  // 244: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	93,  // 245: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	130, // 246: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	130, // 247: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	55,  // 248: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	57,  // 249: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	58,  // 250: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	5,   // 251: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
+	139, // 252: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	61,  // 253: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	130, // 254: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	130, // 255: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	130, // 256: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	130, // 257: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	5,   // 258: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	18,  // 259: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	130, // 260: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	130, // 261: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	130, // 262: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	130, // 263: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	130, // 264: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	130, // 265: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	48,  // 266: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	104, // 267: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	157, // 268: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	43,  // 269: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	96,  // 270: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	158, // 271: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	151, // 272: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	98,  // 273: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	130, // 274: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	128, // 275: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	152, // 276: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	140, // 277: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	140, // 278: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	69,  // 279: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	140, // 280: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	5,   // 281: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	140, // 282: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	140, // 283: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	140, // 284: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	142, // 285: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	73,  // 286: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	129, // 287: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	129, // 288: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	80,  // 289: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	129, // 290: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	5,   // 291: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	145, // 292: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	145, // 293: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	77,  // 294: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	145, // 295: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	5,   // 296: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	83,  // 297: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	83,  // 298: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	5,   // 299: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	146, // 300: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	85,  // 301: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	5,   // 302: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	87,  // 303: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	213, // [213:304] is the sub-list for method output_type
+	122, // [122:213] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -9255,7 +9345,7 @@ func file_tarn_v1_shares_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   8,

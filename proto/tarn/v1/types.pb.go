@@ -5463,6 +5463,8 @@ type ReplicaObservation struct {
 	KeyFileMissing bool `protobuf:"varint,360,opt,name=key_file_missing,json=keyFileMissing,proto3" json:"key_file_missing,omitempty"`
 	// For the active replica of a group, and only for operators: TreeSurvey.left_out.
 	LeftOut []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	// For the active replica of a group: TreeSurvey.aside_bytes.
+	AsideBytes int64 `protobuf:"varint,550,opt,name=aside_bytes,json=asideBytes,proto3" json:"aside_bytes,omitempty"`
 	// Set for a copy that is beyond its RPO, or not in sync.
 	LagReason LagReason `protobuf:"varint,460,opt,name=lag_reason,json=lagReason,proto3,enum=tarn.v1.LagReason" json:"lag_reason,omitempty"`
 	// For a writable share: the number of files in the replica's directory outvoted.
@@ -5660,6 +5662,13 @@ func (x *ReplicaObservation) GetLeftOut() []*LeftOutDataset {
 		return x.LeftOut
 	}
 	return nil
+}
+
+func (x *ReplicaObservation) GetAsideBytes() int64 {
+	if x != nil {
+		return x.AsideBytes
+	}
+	return 0
 }
 
 func (x *ReplicaObservation) GetLagReason() LagReason {
@@ -10628,6 +10637,8 @@ type TreeSurvey struct {
 	LeftOut []*LeftOutDataset `protobuf:"bytes,440,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// The number of all those.
 	LeftOutCount int32 `protobuf:"varint,441,opt,name=left_out_count,json=leftOutCount,proto3" json:"left_out_count,omitempty"`
+	// The space that the root of a pool uses for divergent copies and clones of groups. They are neither copied nor in left_out.
+	AsideBytes int64 `protobuf:"varint,550,opt,name=aside_bytes,json=asideBytes,proto3" json:"aside_bytes,omitempty"`
 	// Sentences that name a file which the mount of a member hides, and say how to reach it.
 	HiddenFiles string `protobuf:"bytes,500,opt,name=hidden_files,json=hiddenFiles,proto3" json:"hidden_files,omitempty"`
 	// Some of the datasets that are no members inherit the key of their pool.
@@ -10760,6 +10771,13 @@ func (x *TreeSurvey) GetLeftOut() []*LeftOutDataset {
 func (x *TreeSurvey) GetLeftOutCount() int32 {
 	if x != nil {
 		return x.LeftOutCount
+	}
+	return 0
+}
+
+func (x *TreeSurvey) GetAsideBytes() int64 {
+	if x != nil {
+		return x.AsideBytes
 	}
 	return 0
 }
@@ -12513,7 +12531,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xb8\b\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xda\b\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -12544,7 +12562,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"hostSilent\x12\"\n" +
 	"\fworst_member\x18\xca\x02 \x01(\tR\vworstMember\x12)\n" +
 	"\x10key_file_missing\x18\xe8\x02 \x01(\bR\x0ekeyFileMissing\x123\n" +
-	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x122\n" +
+	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x12 \n" +
+	"\vaside_bytes\x18\xa6\x04 \x01(\x03R\n" +
+	"asideBytes\x122\n" +
 	"\n" +
 	"lag_reason\x18\xcc\x03 \x01(\x0e2\x12.tarn.v1.LagReasonR\tlagReason\x12&\n" +
 	"\x0eoutvoted_files\x18\xe0\x03 \x01(\x05R\routvotedFiles\"\xce\x02\n" +
@@ -13085,7 +13105,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcb\x05\n" +
 	"\n" +
 	"TreeSurvey\x12*\n" +
 	"\x05found\x18\x01 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12:\n" +
@@ -13108,7 +13128,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vfits_backup\x18\xae\x03 \x01(\bR\n" +
 	"fitsBackup\x123\n" +
 	"\bleft_out\x18\xb8\x03 \x03(\v2\x17.tarn.v1.LeftOutDatasetR\aleftOut\x12%\n" +
-	"\x0eleft_out_count\x18\xb9\x03 \x01(\x05R\fleftOutCount\x12\"\n" +
+	"\x0eleft_out_count\x18\xb9\x03 \x01(\x05R\fleftOutCount\x12 \n" +
+	"\vaside_bytes\x18\xa6\x04 \x01(\x03R\n" +
+	"asideBytes\x12\"\n" +
 	"\fhidden_files\x18\xf4\x03 \x01(\tR\vhiddenFiles\x12\x1a\n" +
 	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\x1a:\n" +
 	"\fRenamedEntry\x12\x10\n" +

@@ -137,6 +137,9 @@ const (
 	// OperatorServiceTakeOverProcedure is the fully-qualified name of the OperatorService's TakeOver
 	// RPC.
 	OperatorServiceTakeOverProcedure = "/tarn.v1.OperatorService/TakeOver"
+	// OperatorServiceCheckTakeOverProcedure is the fully-qualified name of the OperatorService's
+	// CheckTakeOver RPC.
+	OperatorServiceCheckTakeOverProcedure = "/tarn.v1.OperatorService/CheckTakeOver"
 	// JoinServiceJoinProcedure is the fully-qualified name of the JoinService's Join RPC.
 	JoinServiceJoinProcedure = "/tarn.v1.JoinService/Join"
 	// JoinServiceRenewProcedure is the fully-qualified name of the JoinService's Renew RPC.
@@ -816,6 +819,8 @@ type OperatorServiceClient interface {
 	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. It is refused if a
 	// named server accepts connections. Done when GetStatus names a leader.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
+	// Returns the error that TakeOver would return for this request, or else the node as it is. It changes nothing.
+	CheckTakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
 // NewOperatorServiceClient constructs a client for the tarn.v1.OperatorService service. By default,
@@ -955,6 +960,12 @@ func NewOperatorServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(operatorServiceMethods.ByName("TakeOver")),
 			connect.WithClientOptions(opts...),
 		),
+		checkTakeOver: connect.NewClient[v1.TakeOverRequest, v1.ControlNode](
+			httpClient,
+			baseURL+OperatorServiceCheckTakeOverProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("CheckTakeOver")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -981,6 +992,7 @@ type operatorServiceClient struct {
 	exchangeGossip   *connect.Client[v1.ExchangeGossipRequest, v1.ExchangeGossipResponse]
 	getNode          *connect.Client[v1.GetNodeRequest, v1.ControlNode]
 	takeOver         *connect.Client[v1.TakeOverRequest, v1.ControlNode]
+	checkTakeOver    *connect.Client[v1.TakeOverRequest, v1.ControlNode]
 }
 
 // GetStatus calls tarn.v1.OperatorService.GetStatus.
@@ -1172,6 +1184,15 @@ func (c *operatorServiceClient) TakeOver(ctx context.Context, req *v1.TakeOverRe
 	return nil, err
 }
 
+// CheckTakeOver calls tarn.v1.OperatorService.CheckTakeOver.
+func (c *operatorServiceClient) CheckTakeOver(ctx context.Context, req *v1.TakeOverRequest) (*v1.ControlNode, error) {
+	response, err := c.checkTakeOver.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // OperatorServiceHandler is an implementation of the tarn.v1.OperatorService service.
 type OperatorServiceHandler interface {
 	// Returns the cluster's status. Any authenticated role.
@@ -1227,6 +1248,8 @@ type OperatorServiceHandler interface {
 	// changes nothing while the other node answers, or if the cluster does not have exactly two nodes. It is refused if a
 	// named server accepts connections. Done when GetStatus names a leader.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
+	// Returns the error that TakeOver would return for this request, or else the node as it is. It changes nothing.
+	CheckTakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
 // NewOperatorServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -1362,6 +1385,12 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 		connect.WithSchema(operatorServiceMethods.ByName("TakeOver")),
 		connect.WithHandlerOptions(opts...),
 	)
+	operatorServiceCheckTakeOverHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceCheckTakeOverProcedure,
+		svc.CheckTakeOver,
+		connect.WithSchema(operatorServiceMethods.ByName("CheckTakeOver")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.OperatorService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case OperatorServiceGetStatusProcedure:
@@ -1406,6 +1435,8 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 			operatorServiceGetNodeHandler.ServeHTTP(w, r)
 		case OperatorServiceTakeOverProcedure:
 			operatorServiceTakeOverHandler.ServeHTTP(w, r)
+		case OperatorServiceCheckTakeOverProcedure:
+			operatorServiceCheckTakeOverHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1497,6 +1528,10 @@ func (UnimplementedOperatorServiceHandler) GetNode(context.Context, *v1.GetNodeR
 
 func (UnimplementedOperatorServiceHandler) TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.OperatorService.TakeOver is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) CheckTakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.OperatorService.CheckTakeOver is not implemented"))
 }
 
 // JoinServiceClient is a client for the tarn.v1.JoinService service.

@@ -159,6 +159,9 @@ const (
 	// ReplicaServicePreviewPromotionProcedure is the fully-qualified name of the ReplicaService's
 	// PreviewPromotion RPC.
 	ReplicaServicePreviewPromotionProcedure = "/tarn.v1.ReplicaService/PreviewPromotion"
+	// ReplicaServiceCheckPromotionProcedure is the fully-qualified name of the ReplicaService's
+	// CheckPromotion RPC.
+	ReplicaServiceCheckPromotionProcedure = "/tarn.v1.ReplicaService/CheckPromotion"
 	// ReplicaServiceGetPromotionProcedure is the fully-qualified name of the ReplicaService's
 	// GetPromotion RPC.
 	ReplicaServiceGetPromotionProcedure = "/tarn.v1.ReplicaService/GetPromotion"
@@ -1510,6 +1513,8 @@ type ReplicaServiceClient interface {
 	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
 	// nothing.
 	PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error)
+	// Returns the error that PromoteReplica would return for this request. It changes nothing.
+	CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error)
 	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
 	// this method; promotions that began before then are NOT_FOUND.
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
@@ -1616,6 +1621,12 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			httpClient,
 			baseURL+ReplicaServicePreviewPromotionProcedure,
 			connect.WithSchema(replicaServiceMethods.ByName("PreviewPromotion")),
+			connect.WithClientOptions(opts...),
+		),
+		checkPromotion: connect.NewClient[v1.PromoteReplicaRequest, v1.Empty](
+			httpClient,
+			baseURL+ReplicaServiceCheckPromotionProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("CheckPromotion")),
 			connect.WithClientOptions(opts...),
 		),
 		getPromotion: connect.NewClient[v1.GetPromotionRequest, v1.Promotion](
@@ -1778,6 +1789,7 @@ type replicaServiceClient struct {
 	listReplicas               *connect.Client[v1.ListReplicasRequest, v1.ListReplicasResponse]
 	promoteReplica             *connect.Client[v1.PromoteReplicaRequest, v1.PromoteReplicaResponse]
 	previewPromotion           *connect.Client[v1.GetRequest, v1.PromotionPreview]
+	checkPromotion             *connect.Client[v1.PromoteReplicaRequest, v1.Empty]
 	getPromotion               *connect.Client[v1.GetPromotionRequest, v1.Promotion]
 	listPromotions             *connect.Client[v1.ListPromotionsRequest, v1.ListPromotionsResponse]
 	cancelPromotion            *connect.Client[v1.CancelPromotionRequest, v1.Replica]
@@ -1844,6 +1856,15 @@ func (c *replicaServiceClient) PromoteReplica(ctx context.Context, req *v1.Promo
 // PreviewPromotion calls tarn.v1.ReplicaService.PreviewPromotion.
 func (c *replicaServiceClient) PreviewPromotion(ctx context.Context, req *v1.GetRequest) (*v1.PromotionPreview, error) {
 	response, err := c.previewPromotion.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// CheckPromotion calls tarn.v1.ReplicaService.CheckPromotion.
+func (c *replicaServiceClient) CheckPromotion(ctx context.Context, req *v1.PromoteReplicaRequest) (*v1.Empty, error) {
+	response, err := c.checkPromotion.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2093,6 +2114,8 @@ type ReplicaServiceHandler interface {
 	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
 	// nothing.
 	PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error)
+	// Returns the error that PromoteReplica would return for this request. It changes nothing.
+	CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error)
 	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
 	// this method; promotions that began before then are NOT_FOUND.
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
@@ -2195,6 +2218,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		ReplicaServicePreviewPromotionProcedure,
 		svc.PreviewPromotion,
 		connect.WithSchema(replicaServiceMethods.ByName("PreviewPromotion")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServiceCheckPromotionHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceCheckPromotionProcedure,
+		svc.CheckPromotion,
+		connect.WithSchema(replicaServiceMethods.ByName("CheckPromotion")),
 		connect.WithHandlerOptions(opts...),
 	)
 	replicaServiceGetPromotionHandler := connect.NewUnaryHandlerSimple(
@@ -2359,6 +2388,8 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServicePromoteReplicaHandler.ServeHTTP(w, r)
 		case ReplicaServicePreviewPromotionProcedure:
 			replicaServicePreviewPromotionHandler.ServeHTTP(w, r)
+		case ReplicaServiceCheckPromotionProcedure:
+			replicaServiceCheckPromotionHandler.ServeHTTP(w, r)
 		case ReplicaServiceGetPromotionProcedure:
 			replicaServiceGetPromotionHandler.ServeHTTP(w, r)
 		case ReplicaServiceListPromotionsProcedure:
@@ -2436,6 +2467,10 @@ func (UnimplementedReplicaServiceHandler) PromoteReplica(context.Context, *v1.Pr
 
 func (UnimplementedReplicaServiceHandler) PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.PreviewPromotion is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.CheckPromotion is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error) {
