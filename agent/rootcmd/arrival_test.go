@@ -1,4 +1,4 @@
-package cli
+package rootcmd
 
 import (
 	"fmt"
@@ -9,8 +9,8 @@ import (
 
 func TestArrivalAsPool(t *testing.T) {
 	root := "p/" + naming.FormerRoot
-	renames, moved := arrival{root: {KeyRoot: "old"}, root + "/a": {KeyRoot: "old"}, root + "/a/b": {}}.asPool("p")
-	if fmt.Sprint(renames, moved.names(), moved.tops()) != "[[rename p/former-root/a p/a]] [p p/a p/a/b] [p/a]" || moved["p"].GetKeyRoot() != "" {
+	renames, moved := Arrival{root: {KeyRoot: "old"}, root + "/a": {KeyRoot: "old"}, root + "/a/b": {}}.AsPool("p")
+	if fmt.Sprint(renames, moved.Names(), moved.tops()) != "[[rename p/former-root/a p/a]] [p p/a p/a/b] [p/a]" || moved["p"].GetKeyRoot() != "" {
 		t.Error(renames, moved)
 	}
 }

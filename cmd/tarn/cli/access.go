@@ -69,7 +69,7 @@ func (c *accessAllow) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	}
-	return accessView.printOne(a, a.stdout, rule)
+	return accessView.printDone(a, rule, ruleText(rule, c.Share), "ID", "STATE")
 }
 
 func (a *app) awaitRule(ctx context.Context, flags waitFlags, rule *tarnv1.AccessRule) (*tarnv1.AccessRule, error) {
@@ -141,6 +141,10 @@ func (c *accessDeny) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err != nil {
 		return err
 	}
+	if !c.Wait && a.ForPeople() {
+		a.PrintResult(id, "access of %s to %s is being denied", c.Rule, c.Share)
+		return nil
+	}
 	a.PrintResult(id, "access of %s to %s denied", c.Rule, c.Share)
 	return nil
 }
@@ -185,7 +189,7 @@ func (c *accessSet) Run(ctx context.Context, a *app, api *client.Client) error {
 		return err
 	}
 	rule, err := api.AccessRules.UpdateAccessRule(ctx, &tarnv1.UpdateAccessRuleRequest{Id: id, AccessLevel: level, Metadata: metadata})
-	return accessView.printAnswer(a, rule, err)
+	return accessView.printChange(a, rule, err, ruleText(rule, c.Share), "STATE")
 }
 
 type accessUnset struct {
@@ -200,5 +204,14 @@ func (c *accessUnset) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	rule, err := api.AccessRules.UpdateAccessRule(ctx, &tarnv1.UpdateAccessRuleRequest{Id: id, Metadata: &tarnv1.MetadataChange{Unset: c.Keys}})
-	return accessView.printAnswer(a, rule, err)
+	return accessView.printChange(a, rule, err, "the metadata of the rule for "+rule.GetAccessTo()+" are changed")
+}
+
+// ruleText says which access a rule gives, or will give once the hosts have applied it.
+func ruleText(r *tarnv1.AccessRule, share string) string {
+	verb := " gets "
+	if r.GetState() == tarnv1.AccessRuleState_ACCESS_RULE_STATE_ACTIVE {
+		verb = " has "
+	}
+	return r.GetAccessTo() + verb + enumText(r.GetAccessLevel()) + " access to " + share
 }

@@ -52,6 +52,9 @@ type addressPoolFlags struct {
 
 // applyTo copies the flags that were given into the address pool p.
 func (c *addressPoolFlags) applyTo(p *tarnv1.AddressPool) error {
+	if err := cmp.Or(checkAll("--range", c.Range), checkAll("--availability-zone", c.Zone)); err != nil {
+		return err
+	}
 	mode, err := parseEnum[tarnv1.AddressMode]("--mode", c.Mode)
 	p.Prefix, p.Mode, p.Tag = cmp.Or(c.Prefix, p.GetPrefix()), cmp.Or(mode, p.GetMode()), cmp.Or(c.Tag, p.GetTag())
 	p.Ranges, p.AvailabilityZones = listAfterFlag(p.GetRanges(), c.Range), listAfterFlag(p.GetAvailabilityZones(), c.Zone)
@@ -59,6 +62,14 @@ func (c *addressPoolFlags) applyTo(p *tarnv1.AddressPool) error {
 		p.Gateway = ""
 	}
 	return err
+}
+
+// checkAll refuses a repeatable flag that has the value "all" beside others.
+func checkAll(flag string, given []string) error {
+	if slices.Contains(given, "all") && slices.ContainsFunc(given, func(value string) bool { return value != "all" }) {
+		return usage("%s is given as all, and with other values", flag).next("give either")
+	}
+	return nil
 }
 
 // listAfterFlag returns a list as a repeatable flag changes it: old if the flag is absent, nil if the
@@ -85,7 +96,7 @@ func (c *addressPoolCreate) Run(ctx context.Context, a *app, api *client.Client)
 		return err
 	}
 	p, err := api.Addresses.CreateAddressPool(ctx, p)
-	return addressPoolView.printAnswer(a, p, err)
+	return addressPoolView.printChange(a, p, err, "address pool "+c.Name+" is created", "PREFIX", "USED")
 }
 
 type addressPoolSet struct {
@@ -102,7 +113,7 @@ func (c *addressPoolSet) Run(ctx context.Context, a *app, api *client.Client) er
 		return err
 	}
 	p, err = api.Addresses.UpdateAddressPool(ctx, p)
-	return addressPoolView.printAnswer(a, p, err)
+	return addressPoolView.printChange(a, p, err, "address pool "+c.AddressPool+" is changed", "PREFIX", "RANGES", "GATEWAY", "MODE", "TAG", "ZONES")
 }
 
 type addressPoolList struct {

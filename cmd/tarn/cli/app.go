@@ -19,6 +19,7 @@ type app struct {
 	stdout, stderr io.Writer
 
 	parser *kong.Kong
+	parsed *kong.Context
 	// byToken is set if the caller authenticates with a user token instead of a certificate.
 	byToken bool
 	// endpoint describes the control plane for third-party clients.

@@ -34,7 +34,7 @@ type auditList struct {
 	Object string `help:"List only actions on the object with this id. A share's id includes the objects that belong to the share."`
 	After  uint64 `help:"List only records after this sequence number."`
 	Limit  int    `help:"Maximum number of records; 0 lists all. Selects the newest records, or the oldest with --after or --oldest."`
-	Oldest bool   `help:"Make --limit select the oldest records."`
+	Oldest bool   `with:"limit" help:"Make --limit select the oldest records."`
 }
 
 func (c *auditList) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -137,4 +137,4 @@ func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
 }
 
 // pluginText returns text as one line without "|", which starts the performance data in plugin output.
-func pluginText(text string) string { return strings.ReplaceAll(command.Printable(text), "|", "¦") }
+func pluginText(text string) string { return strings.ReplaceAll(command.Sentence(text), "|", "¦") }

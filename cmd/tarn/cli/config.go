@@ -110,7 +110,7 @@ func dialConfigured(a *app) (*client.Client, error) {
 	}
 	if end := material.NotAfter(); time.Now().After(end) {
 		// Report the expiry here: the server would only fail the TLS handshake.
-		return nil, fail(exitNotAllowed, "the certificate in %s ended at %s", cfg.PKI, end.UTC().Format(time.RFC3339)).
+		return nil, fail(exitNotAllowed, "the certificate in %s ended at %s", cfg.PKI, command.LocalTime(end)).
 			next("people's certificates are not renewed: `tarn pki issue %s --dir %s` makes another one where ca.key is, `tarn join --token-file FILE --dir %[2]s` one for a client; a token of `tarn user create` can last for a year",
 				material.Identity().Role, cfg.PKI)
 	}

@@ -33,7 +33,7 @@ var copyView = view[*tarnv1.DivergentCopy]{
 		{"USED", func(c *tarnv1.DivergentCopy) string { return bytesText(c.GetUsedBytes()) }},
 		{"SINCE", func(c *tarnv1.DivergentCopy) string { return stampText(c.GetCreatedAt()) }},
 		{"HOST", (*tarnv1.DivergentCopy).GetHost},
-		{"STATE", copyStateText},
+		{"STATE", sentence(copyStateText)},
 		{"WAS", (*tarnv1.DivergentCopy).GetFormerDataset},
 		{"REASON", func(c *tarnv1.DivergentCopy) string { return enumText(c.GetReason()) }},
 	},
@@ -227,7 +227,7 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 	if a.printHolds(ctx, found); c.Wait {
 		return c.awaitPurged(ctx, a, found)
 	}
-	return copyView.printOne(a, a.stdout, found)
+	return copyView.printDone(a, found, "divergent copy "+c.Copy+" is being purged")
 }
 
 // purgesAtOnce is how many orders purgeAll leaves with the hosts; a host takes 64.
@@ -262,6 +262,9 @@ func (c *divergentPurge) purgeAll(ctx context.Context, a *app, s *tarnv1.Share) 
 				return err
 			}
 		}
+	}
+	if !c.Wait && len(all) <= purgesAtOnce {
+		a.PrintResult(s.GetId(), "the hosts are purging the divergent copies of %s", c.Copy)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ var eventView = view[*tarnv1.Event]{
 		{"AT", func(e *tarnv1.Event) string { return stampText(e.GetAt()) }},
 		{"TYPE", (*tarnv1.Event).GetType},
 		{"ID", (*tarnv1.Event).GetId},
-		{"NOW", display.Event},
+		{"NOW", sentence(display.Event)},
 	},
 }
 
@@ -67,7 +67,7 @@ func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err er
 // event whose text equals the previous text for the same record; last holds those texts by id.
 func (a *app) printEvents(list []*tarnv1.Event, last map[string]string) error {
 	for _, e := range list {
-		text := command.Printable(display.Event(e))
+		text := command.Sentence(display.Event(e))
 		switch {
 		case a.Quiet:
 			fmt.Fprintln(a.stdout, e.GetId())

@@ -55,16 +55,16 @@ func (a *app) report(err error) int {
 		return int(v)
 	}
 	text := command.ErrorText(err)
-	fmt.Fprintln(a.stderr, "tarn:", text)
+	fmt.Fprintln(a.stderr, "tarn:", command.LocalTimes(text))
 	for _, v := range client.Violations(err) {
 		if line := v.GetField() + ": " + v.GetRule(); line != text {
-			fmt.Fprintln(a.stderr, "  "+line)
+			fmt.Fprintln(a.stderr, "  "+command.LocalTimes(line))
 		}
 	}
 	printRefusals(a.stderr, err)
 	printQuota(a.stderr, err)
 	if hint := a.nextStep(err); hint != "" {
-		fmt.Fprintln(a.stderr, "next:", hint)
+		fmt.Fprintln(a.stderr, "next:", command.LocalTimes(hint))
 	}
 	return command.ExitCode(err)
 }

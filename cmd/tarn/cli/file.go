@@ -31,6 +31,7 @@ type fileDevice struct {
 }
 
 func (c *fileDevice) Run(ctx context.Context, a *app) error {
+	c.warnIfNamed(a.App, c.At)
 	clone, state, err := past.CloneVolume(ctx, c.Volume, c.At.name, c.At.orNow(), c.Consistent)
 	if err != nil {
 		return err
@@ -67,7 +68,7 @@ func (c *fileHistory) Run(ctx context.Context, a *app) error {
 		if endProgress(); err != nil {
 			return err
 		}
-		if err := a.printVersions(t, rows, isDir); err != nil || a.Quiet || a.Output != "table" {
+		if err := a.printVersions(t, rows, isDir); err != nil || !a.ForPeople() {
 			return err
 		}
 		to := ""
@@ -152,7 +153,7 @@ func stateText(name string, at time.Time) string {
 	if at.IsZero() {
 		return name
 	}
-	return at.Local().Format(time.RFC3339)
+	return command.LocalTime(at)
 }
 
 type fileRestore struct {
@@ -164,6 +165,7 @@ type fileRestore struct {
 }
 
 func (c *fileRestore) Run(ctx context.Context, a *app) error {
+	c.warnIfNamed(a.App, c.At)
 	return a.withStates(ctx, c.Path, func(t *past.Tree, endProgress func()) error {
 		m, err := c.moment(ctx, t)
 		if err != nil {
@@ -308,7 +310,7 @@ func (a *app) nameOtherHosts(ctx context.Context, t *past.Tree, missing error) e
 		there := map[bool]string{true: fileWord(t.Path), false: "PATH, with the mountpoint of its copy"}[s.GetPath() != ""]
 		for _, h := range s.GetHistories() {
 			if since := h.GetExtent().GetSince(); since != nil && since.AsTime().Before(t.Oldest()) {
-				hint = fmt.Sprintf("%s has states back to %s. There, as root: tarn file history %s", placeOf(h.GetHost(), h.GetAvailabilityZone()), localText(since), there)
+				hint = fmt.Sprintf("%s has states back to %s. There, as root: tarn file history %s", placeOf(h.GetHost(), h.GetAvailabilityZone()), stampText(since), there)
 			}
 		}
 	}

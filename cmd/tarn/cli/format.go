@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/cmd/tarn/command"
 	"tarn/internal/display"
@@ -15,13 +16,20 @@ import (
 // Formats that most commands use.
 var (
 	enumText     = display.Enum
-	stampText    = display.Stamp
 	durationText = display.Duration
 	bytesText    = display.Bytes
 	shellWord    = display.ShellWord
 	fileWord     = command.FileWord
 	placeText    = display.Place
 )
+
+// stampText formats a time in the user's zone. It returns "" for nil.
+func stampText(t *timestamppb.Timestamp) string {
+	if t == nil {
+		return ""
+	}
+	return command.LocalTime(t.AsTime())
+}
 
 // parseEnum is the inverse of enumText. It returns the unspecified value for "".
 func parseEnum[E interface {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -23,7 +24,7 @@ import (
 // groupCmd has the commands that are about a group's members. All others take the group as a share.
 type groupCmd struct {
 	Show     groupShow      `cmd:"" help:"List the members of a group, with their copies, problems and losses."`
-	Promote  groupPromote   `cmd:"" help:"Move all members to another host, in one commit."`
+	Promote  groupPromote   `cmd:"" help:"For scripts; see tarn promote. Move all members to another host, without a plan."`
 	Snapshot snapshotCreate `cmd:"" help:"Snapshot all members at one instant."`
 }
 
@@ -55,9 +56,10 @@ func (c *groupShow) Run(ctx context.Context, a *app, _ *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err = a.printGroup(ctx, group); err == nil && a.Output == "table" && !a.Quiet {
+	if err = a.printGroup(ctx, group); err == nil && a.ForPeople() {
 		owner, _ := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: group.GetFencing().GetOwnerReplicaId()}) // the group is shown all the same
-		printLeftOut(a.stdout, "", slices.DeleteFunc(owner.GetObserved().GetLeftOut(), func(d *tarnv1.LeftOutDataset) bool { return !d.GetBelowShare() }), "HOST")
+		uncopied := slices.DeleteFunc(owner.GetObserved().GetLeftOut(), func(d *tarnv1.LeftOutDataset) bool { return !d.GetBelowShare() })
+		a.printLeftOut(ctx, a.stdout, "", uncopied, anyHost)
 	}
 	return err
 }
@@ -68,7 +70,7 @@ func (a *app) printGroup(ctx context.Context, group *tarnv1.Share) error {
 	if err != nil {
 		return err
 	}
-	if a.Quiet || a.Output != "table" {
+	if !a.ForPeople() {
 		return shareView.printList(a, a.stdout, members)
 	}
 	var problems []string
@@ -93,7 +95,7 @@ func (a *app) printGroup(ctx context.Context, group *tarnv1.Share) error {
 	}
 	err = table.Flush()
 	for _, problem := range problems {
-		fmt.Fprintln(a.stdout, "problem:", command.Printable(problem))
+		fmt.Fprintln(a.stdout, "problem:", command.Sentence(problem))
 	}
 	printMemberLosses(a.stdout, members)
 	return err
@@ -142,23 +144,6 @@ func printMemberLosses(w io.Writer, members []*tarnv1.Share) {
 	}
 }
 
-type groupPromote struct {
-	promoteFlags
-	Group string `arg:"" help:"Name, id, dataset or path of the group."`
-	To    string `required:"" help:"Host or zone of the copy that takes over." placeholder:"HOST"`
-}
-
-func (c *groupPromote) Run(ctx context.Context, a *app, _ *client.Client) error {
-	group, err := a.group(ctx, c.Group)
-	if err != nil {
-		return err
-	}
-	if _, err := c.promote(ctx, a, group.GetId()+"/"+c.To); err != nil {
-		return err
-	}
-	return a.printGroup(ctx, group)
-}
-
 // awaitMembers waits until all members of a share's group are served. It returns at once if the share is not that of a group.
 func (a *app) awaitMembers(ctx context.Context, flags waitFlags, id string) error {
 	if s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id}); err != nil || s.GetTree() == nil {
@@ -181,7 +166,7 @@ func (a *app) reportMemberStates(ctx context.Context, group *tarnv1.Share, state
 		case !has:
 			fmt.Fprintf(a.stderr, "%s stays as it is: it was no member then\n", command.Printable(m.GetName()))
 		case at != nil && !m.GetTree().GetContainer():
-			fmt.Fprintf(a.stderr, "%s gets its state of %s\n", command.Printable(m.GetName()), localText(at))
+			fmt.Fprintf(a.stderr, "%s gets its state of %s\n", command.Printable(m.GetName()), stampText(at))
 		}
 	}
 	return err
@@ -208,53 +193,24 @@ func (a *app) reportUncloned(ctx context.Context, clone *tarnv1.Share) error {
 	return err
 }
 
-// printTreePlan prints the part of the plan of replicate -r that concerns the datasets below the root.
-func printTreePlan(w io.Writer, tree *tarnv1.TreeSurvey, to string) {
-	fmt.Fprintf(w, "  its group gets %s; datasets that are created below it later join, too\n", command.Plural(int(tree.GetFoundCount()), "member"))
-	if n := int(tree.GetExcludedCount()); n > 0 {
-		fmt.Fprintf(w, "  excluded: %s\n", command.Plural(n, "dataset"))
+// replicasOfMembers returns the replicas of a group's shares that are in a state, and those shares by id.
+func (a *app) replicasOfMembers(ctx context.Context, group *tarnv1.Share, state tarnv1.ReplicaState) ([]*tarnv1.Replica, map[string]*tarnv1.Share, error) {
+	members, err := a.members(ctx, group)
+	parts := map[string]*tarnv1.Share{}
+	for _, m := range members {
+		parts[m.GetId()] = m
 	}
-	printLeftOut(w, "  ", tree.GetLeftOut(), to)
-	if n := int(tree.GetLeftOutCount()) - len(tree.GetLeftOut()); n > 0 {
-		fmt.Fprintf(w, "  not copied: %d more\n", n)
+	var all []*tarnv1.Replica
+	for ids := range slices.Chunk(slices.Sorted(maps.Keys(parts)), idsPerCall) {
+		some, unlisted := a.replicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareIds: ids, ReplicaState: state})
+		all, err = append(all, some...), cmp.Or(err, unlisted)
 	}
-	if n := int(tree.GetContainerCount()); n > 0 {
-		fmt.Fprintf(w, "  not copied, since they cannot be mounted and hold next to nothing: %s\n", command.Plural(n, "container"))
-	}
-	if n := int(tree.GetCloneCount()); n > 0 {
-		fmt.Fprintf(w, "  sent whole: %s, which need %s on the copy\n", command.Plural(n, "clone"), bytesText(tree.GetCloneBytes()))
-	}
-	if tree.GetFitsBackup() {
-		fmt.Fprintf(w, "  with --backup it takes the datasets that are named next, too. But %s\n", backupLimits)
-	}
-	for _, obstacle := range tree.GetObstacles() {
-		fmt.Fprintf(w, "  a problem until it is excluded or corrected: %s\n", command.Printable(obstacle))
-	}
+	return all, parts, err
 }
 
-// printLeftOut names the datasets of a tree that its copy on the host to does not get, with the command that adds each.
-func printLeftOut(w io.Writer, indent string, all []*tarnv1.LeftOutDataset, to string) {
-	for _, d := range all {
-		why := "is excluded; `zfs set tarn:exclude=off " + shellWord(d.GetDataset()) + "` adds it"
-		if id := d.GetShareId(); id != "" {
-			why = "belongs to another share; `tarn replica create " + shellWord(id) + " --to " + to + "` copies that"
-		} else if d.GetBelowShare() {
-			why = "has no copy at all: it lies below another share, which leaves it out; if that is a tree, `zfs set tarn:exclude=off " + shellWord(d.GetDataset()) + "` adds it"
-		}
-		fmt.Fprintf(w, "%snot copied: %s (%s) %s\n", indent, command.Printable(d.GetDataset()), bytesText(d.GetUsedBytes()), command.Printable(why))
-	}
-}
-
-func leftOutBytes(all []*tarnv1.LeftOutDataset) (n int64) {
-	for _, d := range all {
-		if !d.GetBelowShare() {
-			n += d.GetUsedBytes()
-		}
-	}
-	return n
-}
-
-// copiedBytes returns the size of a dataset that is to be replicated, without the datasets that are left out.
-func copiedBytes(found *tarnv1.ManageFinding) int64 {
-	return max(0, found.GetUsedBytes()-leftOutBytes(found.GetTree().GetLeftOut()))
+// printLossesOfMembers prints each member's loss in the group's last promotion.
+func (a *app) printLossesOfMembers(ctx context.Context, w io.Writer, group *tarnv1.Share) error {
+	members, err := a.members(ctx, group)
+	printMemberLosses(w, members)
+	return err
 }

@@ -52,8 +52,9 @@ tarn file restore /tank/home/ann/q4.ods --at yesterday --overwrite    # a spoilt
 tarn file restore /tank/home/ann --to /var/tmp                        # as root on the host of a copy`,
 	"promote": `tarn promote tank/home --to s2
 tarn promote tank/home --to s1 --dry-run
-tarn promote tank/home --to s2 --force --reason 'the pool is lost'`,
-	"takeover": `tarn takeover --s1-is-off    # on s2, after you have made sure that s1 is off`,
+tarn promote tank/home --to s2 --force --max-loss 5m --reason 'the pool is lost'`,
+	"takeover": `tarn takeover --s1-is-off --dry-run    # on s2: the plan
+tarn takeover --s1-is-off              # after you have made sure that s1 is off`,
 	"recover": `tarn recover users/bob --from box                     # from an off-site host
 tarn recover photos --from s1#usb --into tank/old     # from a second pool, as a new share`,
 	"doctor": `tarn doctor`,
@@ -94,21 +95,29 @@ func printHelp(options kong.HelpOptions, ctx *kong.Context) error {
 
 // nearMisses has the commands that people mean by words which other programs use.
 var nearMisses = map[string]string{
-	"ls":                          "`tarn list` shows the shares, and `tarn file history DIRECTORY` the deleted files",
-	"backup sync send copy add":   "`tarn replicate DATASET --to HOST` keeps a copy of a dataset; `tarn operator snapshot save` saves the control plane",
-	"snapshots versions log":      "`tarn history SHARE` lists the states of a share, and `tarn file history PATH` the versions of a file",
-	"failover switch switchover":  "`tarn promote SHARE --to HOST` moves a share without loss; `tarn takeover --NAME-is-off` replaces a dead server",
+	"ls":                        "`tarn list` shows the shares, and `tarn file history DIRECTORY` the deleted files",
+	"backup sync send copy add": "`tarn replicate DATASET --to HOST` keeps a copy of a dataset; `tarn operator snapshot save` saves the control plane",
+	"snapshots versions log":    "`tarn history SHARE` lists the states of a share, and `tarn file history PATH` the versions of a file",
+	"switch switchover move":    "`tarn promote SHARE --to HOST` moves one share without loss, and `tarn host evacuate HOST` all shares of a host",
+	"failover": `one share: tarn promote SHARE --to HOST --force --reason WHY
+      one of two servers: tarn takeover --NAME-is-off
+      a host or a zone: tarn host failover HOST, or tarn zone failover ZONE`,
+	"evacuate":                    "`tarn host evacuate HOST` and `tarn zone evacuate ZONE` move the shares away for maintenance, without loss",
+	"failback":                    "`tarn host failback HOST` and `tarn zone failback ZONE` bring the shares back; `tarn promote SHARE` moves one",
+	"drain":                       "`tarn host drain HOST` moves all replicas off a host for good; before a reboot, use `tarn host evacuate HOST`",
 	"revert rollback undo":        "`tarn share revert SHARE --at TIME` takes a whole share back, and `tarn file restore PATH` one file or directory",
 	"init install":                "`tarn setup --pool POOL` sets this machine up",
 	"leave uninstall unreplicate": "`tarn setup --leave` gives all datasets of this machine back; `tarn share unmanage SHARE` ends one share",
 }
 
-// nearMiss returns the advice for the first word of a command line that is no command, or "".
-func nearMiss(args []string) string {
-	for words, advice := range nearMisses {
-		if len(args) > 0 && slices.Contains(strings.Fields(words), strings.ToLower(args[0])) {
-			return advice
+// nearMiss returns the first word of a command line that people mean as a command, with its advice, or "".
+func nearMiss(args []string) (word, advice string) {
+	for _, word := range args {
+		for words, advice := range nearMisses {
+			if slices.Contains(strings.Fields(words), strings.ToLower(word)) {
+				return word, advice
+			}
 		}
 	}
-	return ""
+	return "", ""
 }

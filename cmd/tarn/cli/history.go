@@ -40,17 +40,17 @@ func (c *shareHistory) Run(ctx context.Context, a *app, api *client.Client) erro
 	} else {
 		err = historyView(h).printList(a, a.stdout, h.GetStates())
 	}
-	if c.At.Timestamp == nil && !c.Consistent && a.Output == "table" && !a.Quiet {
+	if c.At.Timestamp == nil && !c.Consistent && a.ForPeople() {
 		a.printAside(ctx, h)
 	}
 	for _, o := range h.GetHeldOrders() {
-		fmt.Fprintf(a.stderr, "on %s, %s\n", cmp.Or(o.GetHost(), "an off-site host"), display.HeldOrder(o))
+		fmt.Fprintf(a.stderr, "on %s, %s\n", cmp.Or(o.GetHost(), "an off-site host"), command.LocalTimes(display.HeldOrder(o)))
 	}
 	return cmp.Or(err, a.reportGaps(h))
 }
 
 func historyView(h *tarnv1.ShareHistory) view[*tarnv1.HistoryState] {
-	taken := func(s *tarnv1.HistoryState) string { return localText(s.GetTakenAt()) }
+	taken := func(s *tarnv1.HistoryState) string { return stampText(s.GetTakenAt()) }
 	holders := func(s *tarnv1.HistoryState) string {
 		var places []string
 		for _, r := range h.GetReplicas() {
@@ -80,7 +80,7 @@ func (a *app) reportGaps(h *tarnv1.ShareHistory) error {
 	for _, r := range h.GetReplicas() {
 		answered = answered || r.GetError() == ""
 		if r.GetError() != "" {
-			fmt.Fprintf(a.stderr, "the states on %s are unknown: %s\n", placeText(r), command.Printable(r.GetError()))
+			fmt.Fprintf(a.stderr, "the states on %s are unknown: %s\n", placeText(r), command.Sentence(r.GetError()))
 		} else if r.GetOmitted() > 0 {
 			fmt.Fprintf(a.stderr, "the %d oldest states on %s are not listed; --at TIME finds them\n", r.GetOmitted(), placeText(r))
 		}
@@ -95,7 +95,7 @@ func (a *app) reportGaps(h *tarnv1.ShareHistory) error {
 // given.
 func (a *app) reportChosenState(asked moment, taken *timestamppb.Timestamp) {
 	if asked.Timestamp != nil {
-		fmt.Fprintf(a.stderr, "the newest state at or before %s is the one of %s\n", localText(asked.Timestamp), localText(taken))
+		fmt.Fprintf(a.stderr, "the newest state at or before %s is the one of %s\n", stampText(asked.Timestamp), stampText(taken))
 	}
 }
 
@@ -114,10 +114,10 @@ func historiesText(s *tarnv1.Share) string {
 		}
 		for _, former := range h.GetFormerKeeps() {
 			if former.GetRecovered() {
-				line += "\n  the recovered states stay until " + localText(former.GetUntil()) + "; `tarn share set --now` leaves them to the policy"
+				line += "\n  the recovered states stay until " + stampText(former.GetUntil()) + "; `tarn share set --now` leaves them to the policy"
 				continue
 			}
-			line += fmt.Sprintf("\n  the former policy %s protects its states until %s; set it again to keep them", cmp.Or(former.GetKeep(), extraspec.KeepNone), localText(former.GetUntil()))
+			line += fmt.Sprintf("\n  the former policy %s protects its states until %s; set it again to keep them", cmp.Or(former.GetKeep(), extraspec.KeepNone), stampText(former.GetUntil()))
 		}
 		if n := int(h.GetExtent().GetWaitingStates()); n > 0 && len(h.GetFormerKeeps()) > 0 {
 			line += "\n  to be removed then: " + command.Plural(n, "state")
@@ -142,12 +142,12 @@ func extentText(e *tarnv1.HistoryExtent) string {
 	if e.GetStates() == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s back to %s, in %s", command.Plural(int(e.GetStates()), "state"), localText(e.GetSince()), bytesText(e.GetBytes()))
+	return fmt.Sprintf("%s back to %s, in %s", command.Plural(int(e.GetStates()), "state"), stampText(e.GetSince()), bytesText(e.GetBytes()))
 }
 
 func originText(s *tarnv1.Share) string {
 	if s.GetOrigin() == nil {
 		return ""
 	}
-	return s.GetOrigin().GetShareId() + " at " + localText(s.GetOrigin().GetTakenAt())
+	return s.GetOrigin().GetShareId() + " at " + stampText(s.GetOrigin().GetTakenAt())
 }

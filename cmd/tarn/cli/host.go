@@ -22,11 +22,11 @@ type hostCmd struct {
 	Show     hostShow     `cmd:"" help:"Show one host."`
 	Enable   hostEnable   `cmd:"" help:"Allow new replicas on a host again."`
 	Disable  hostDisable  `cmd:"" help:"Place no new replicas on a host. Its existing replicas stay."`
-	Drain    hostDrain    `cmd:"" help:"Move all replicas of a host to other hosts."`
+	Drain    hostDrain    `cmd:"" help:"Move all replicas of a host to other hosts, for good. For a reboot, see evacuate."`
 	Failover hostFailover `cmd:"" help:"Fail over every share that a lost host served."`
 	Evacuate hostEvacuate `cmd:"" help:"Move the shares off a host without loss, as before a reboot. Its copies stay."`
 	Failback hostFailback `cmd:"" help:"Return the shares that a failover or an evacuation has moved off a host, without loss."`
-	Replace  hostReplace  `cmd:"" help:"Replace a lost or retired host with another host."`
+	Replace  hostReplace  `cmd:"" help:"Move all replicas of a lost or retired host to one other host, and remove it."`
 	Remove   hostRemove   `cmd:"" help:"Remove a host that is lost or has no replicas from the cluster."`
 	Orphans  hostOrphans  `cmd:"" help:"Datasets on hosts that no longer belong to a replica; operators only."`
 }
@@ -49,17 +49,17 @@ var hostView = view[*tarnv1.Host]{
 		{"Zone", (*tarnv1.Host).GetAvailabilityZone},
 		{"State", func(h *tarnv1.Host) string { return enumText(h.GetState()) }},
 		{"Unreachable since", func(h *tarnv1.Host) string { return stampText(h.GetUnreachableAt()) }},
-		{"Refused", refusedText},
+		{"Refused", sentence(refusedText)},
 		{"Admin state", display.AdminState},
 		{"Reason", (*tarnv1.Host).GetDisabledReason},
 		{"Not in force yet", heldText},
-		{"Drain waits for", func(h *tarnv1.Host) string { return strings.Join(h.GetDrainBlockers(), "\n") }},
+		{"Drain waits for", sentence(func(h *tarnv1.Host) string { return strings.Join(h.GetDrainBlockers(), "\n") })},
 		{"Replicas", func(h *tarnv1.Host) string { return fmt.Sprint(h.GetReplicaCount()) }},
 		{"Pools", func(h *tarnv1.Host) string { return poolNames(h, "\n") }},
 		{"Address", hostAddress},
 		{"Backend", (*tarnv1.Host).GetBackend},
 		{"Version", (*tarnv1.Host).GetVersion},
-		{"Fence class", display.Fence},
+		{"Fence class", sentence(display.Fence)},
 		{"Another life", anotherLifeText},
 		{"Capabilities", func(h *tarnv1.Host) string { return mapText(h.GetCapabilities()) }},
 		{"Last report", func(h *tarnv1.Host) string { return stampText(h.GetLastReportAt()) }},
@@ -153,7 +153,7 @@ func (c *hostEnable) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	h, err := api.Hosts.EnableHost(ctx, &tarnv1.GetRequest{Id: id})
-	return hostView.printAnswer(a, h, err)
+	return hostView.printChange(a, h, err, "host "+h.GetName()+" takes new replicas")
 }
 
 type hostDisable struct {
@@ -167,7 +167,7 @@ func (c *hostDisable) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	h, err := api.Hosts.DisableHost(ctx, &tarnv1.DisableHostRequest{Id: id, Reason: c.Reason})
-	return hostView.printAnswer(a, h, err)
+	return hostView.printChange(a, h, err, "host "+h.GetName()+" takes no new replicas; those that it has stay")
 }
 
 type hostDrain struct {
@@ -205,16 +205,17 @@ func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
 			return err
 		}
 	}
-	return hostView.printOne(a, a.stdout, h)
+	return hostView.printDone(a, h, "host "+h.GetName()+doneText(h.GetReplicaCount() == 0, "drained"), "Drain waits for")
 }
 
 // printPlan prints the result of a dry run. It fails if the drain would need an operator.
 func (c *hostDrain) printPlan(a *app, h *tarnv1.Host) error {
-	if err := hostView.printOne(a, a.stdout, h); err != nil {
+	plan := fmt.Sprintf("host %s would take no new replicas. Its %s would be made anew elsewhere and deleted here; active ones move by a promotion",
+		h.GetName(), command.Plural(int(h.GetReplicaCount()), "replica"))
+	if err := hostView.printDone(a, h, plan, "Drain waits for"); err != nil {
 		return err
 	}
-	if a.Output == "table" && !a.Quiet && len(h.GetDrainMoves()) > 0 {
-		fmt.Fprintln(a.stdout)
+	if a.ForPeople() && len(h.GetDrainMoves()) > 0 {
 		if err := moveView.printList(a, a.stdout, h.GetDrainMoves()); err != nil {
 			return err
 		}

@@ -73,7 +73,7 @@ func (c *failoverFlags) failOver(ctx context.Context, a *app, at lostPlace) erro
 		return fail(exitRefused, "%w", err).next("switch it off, then `%s --reason WHY --attest-host-is-down`", c.again(plan))
 	}
 	if c.DryRun {
-		return plan.staying("would not be taken over", slices.DeleteFunc(plan.lost.GetShares(), func(s *tarnv1.ShareFailover) bool { return s.GetObstacle() == "" }))
+		return plan.wouldStay()
 	}
 	if len(plan.going) > 0 {
 		if err := c.requireConsent(ctx, a, plan); err != nil {
@@ -142,18 +142,27 @@ var shareFailoverView = view[*tarnv1.ShareFailover]{
 			}
 			return s.GetHostName() + " (" + s.GetAvailabilityZone() + ")"
 		}},
-		{"LOSES AT MOST", failoverLoss},
+		{"LOSES AT MOST", func(s *tarnv1.ShareFailover) string {
+			if s.GetObstacle() != "" {
+				return failoverLoss(s)
+			}
+			return cmp.Or(failoverLoss(s), "unknown")
+		}},
 		{"WHY", func(s *tarnv1.ShareFailover) string {
 			if s.GetOpId() != "" && s.GetObstacle() == "" {
 				return "is under way"
 			}
-			return s.GetObstacle()
+			return command.LocalTimes(s.GetObstacle())
 		}},
 	},
 }
 
-func failoverLoss(s *tarnv1.ShareFailover) string {
-	return display.FailoverLoss(s.GetBehind(), s.GetLoss())
+// failoverLoss describes the most that a forced promotion loses, or returns "" if that is not known.
+func failoverLoss[F interface {
+	GetBehind() *durationpb.Duration
+	GetLoss() *tarnv1.LossReport
+}](f F) string {
+	return command.LocalTimes(display.FailoverLoss(f.GetBehind(), f.GetLoss()))
 }
 
 func (p *failoverPlan) print(a *app, attested bool) error {
@@ -181,7 +190,13 @@ func (p *failoverPlan) print(a *app, attested bool) error {
 	return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 }
 
-func takeoverTime(lost *tarnv1.PreviewFailoverResponse, attested bool) string {
+// proofForecast says when a lost owner is proven to have stopped.
+type proofForecast interface {
+	GetMissingProof() tarnv1.MissingProof
+	GetTakeoverIn() *durationpb.Duration
+}
+
+func takeoverTime(lost proofForecast, attested bool) string {
 	switch lost.GetMissingProof() {
 	case tarnv1.MissingProof_MISSING_PROOF_ATTESTATION:
 		if attested {
@@ -313,6 +328,12 @@ func (p *failoverPlan) summarize(a *app) error {
 		fmt.Fprintf(a.stderr, "then `tarn %s failback %s` brings the shares back\n", p.noun, shellWord(p.name))
 	}
 	return nil
+}
+
+// wouldStay returns the error of a dry run in which some shares have an obstacle, or nil.
+func (p *failoverPlan) wouldStay() error {
+	blocked := slices.DeleteFunc(p.lost.GetShares(), func(s *tarnv1.ShareFailover) bool { return s.GetObstacle() == "" })
+	return p.staying("would not be taken over", blocked)
 }
 
 // staying returns an error that names the shares with the reason why each stays, or nil if there are none.

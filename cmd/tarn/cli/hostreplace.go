@@ -79,7 +79,7 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 		c.planned, err = a.warnOfForgotten(ctx, old.GetId(), old.GetName())
 	}
 	if err == nil {
-		err = a.Confirm(ctx, c.Yes || c.DryRun, "This makes the %s of %s anew, deletes the old ones, and removes %[2]s and any control-plane node on it.",
+		err = a.Announce(ctx, c.Yes || c.DryRun, "This makes the %s of %s anew, deletes the old ones, and removes %[2]s and any control-plane node on it.",
 			command.Plural(int(old.GetReplicaCount()), "replica"), old.GetName())
 	}
 	if err == nil && preview.GetSilent() && len(preview.GetShares()) > 0 {
@@ -105,7 +105,7 @@ func (c *hostReplace) plan(ctx context.Context, a *app, req *tarnv1.ReplaceHostR
 		return nil, err
 	case c.DryRun:
 		return moves, moveView.printList(a, a.stdout, moves)
-	case len(moves) > 0 && a.Output == "table" && !a.Quiet:
+	case len(moves) > 0 && a.ForPeople():
 		return moves, moveView.printList(a, a.stderr, moves)
 	}
 	return moves, nil
@@ -249,5 +249,6 @@ func (c *hostRemove) confirmLost(ctx context.Context, a *app, replicas []*tarnv1
 		return fail(exitRefused, "host %s is down, and has %s", c.Host, what).
 			next("`tarn host replace %s --to HOST` makes them anew; `tarn host remove %[1]s --yes` goes on without them", c.Host)
 	}
-	return a.Confirm(ctx, c.Yes, "Host %s is down. This forgets its %s, and makes no new ones.", c.Host, what)
+	return a.Announce(ctx, c.Yes, "Host %s is down. This forgets its %s, and makes no new ones. If a takeover has excluded its control-plane node, "+
+		"that is removed, too.", c.Host, what)
 }

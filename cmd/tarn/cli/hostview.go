@@ -77,7 +77,7 @@ func (a *app) withHostView(render func(context.Context, io.Writer, *client.Clien
 		if view == nil {
 			return err
 		}
-		if a.Output != "table" || a.Quiet {
+		if !a.ForPeople() {
 			w = a.stderr
 		}
 		printHostView(w, view)
@@ -112,16 +112,16 @@ func printHostView(w io.Writer, v *hostparts.LocalView) {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "SHARE\tDATASET\tSERVED")
 	for _, s := range v.Shares {
-		fmt.Fprintf(table, "%s\t%s\t%s\n", command.Printable(s.Name), s.Dataset, command.Printable(servedBy(s)))
+		fmt.Fprintf(table, "%s\t%s\t%s\n", command.Printable(s.Name), s.Dataset, command.Sentence(servedBy(s)))
 	}
 	_ = table.Flush()
 }
 
 func hostSummary(v *hostparts.LocalView) string {
 	served := slices.DeleteFunc(slices.Clone(v.Shares), isStopped)
-	return fmt.Sprintf("host %s has had no leader for %s, and serves %d of %s; copies here: %d, backups: %d. Pledges and replication end with its certificate, at %s.",
-		v.Host, command.ShortDuration(v.WithoutLeader.Round(time.Second)), len(served), command.Plural(len(v.Shares), "share"), v.Copies, v.Backups,
-		v.CertificateEnds.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("host %s has had no leader for %s, and serves %d of %s; copies here: %d, backups: %d. ",
+		v.Host, command.ShortDuration(v.WithoutLeader.Round(time.Second)), len(served), command.Plural(len(v.Shares), "share"), v.Copies, v.Backups) +
+		"Other hosts refuse it after " + command.LocalTime(v.CertificateEnds) + ", unless a leader renews its certificate."
 }
 
 func servedBy(s hostparts.LocalShare) string {

@@ -122,10 +122,7 @@ func (a *app) confirmLoss(ctx context.Context, l historyLoss, flags keepFlags) e
 	if text == "" {
 		return nil
 	}
-	if !a.WillAsk(flags.Yes) {
-		fmt.Fprintln(a.stderr, text)
-	}
-	return a.Confirm(ctx, flags.Yes, "%s", text)
+	return a.Announce(ctx, flags.Yes, "%s", text)
 }
 
 // confirmSpecs is confirmLoss for a request that may change a share's policy. In a dry run it only prints.

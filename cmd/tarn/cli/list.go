@@ -101,7 +101,7 @@ func describeShare(s *tarnv1.Share, replicas []*tarnv1.Replica) listedShare {
 		if row.addHistory(r); r.GetId() == s.GetFencing().GetOwnerReplicaId() || isActive(r) && row.Active == "" {
 			row.Dataset, row.Active, row.UsedBytes = datasetOf(r), display.PlaceAmong(r, replicas), r.GetObserved().GetUsedBytes()
 			row.leftOut = r.GetObserved().GetLeftOut()
-			row.UsedBytes = max(0, row.UsedBytes-leftOutBytes(row.leftOut))
+			row.UsedBytes = max(0, row.UsedBytes-leftOutBytes(row.leftOut)-r.GetObserved().GetAsideBytes())
 			continue
 		}
 		one := listedCopy{ID: r.GetId(), Host: placeOf(r.GetHost(), r.GetAvailabilityZone()), Pool: r.GetPool(), State: enumText(r.GetReplicaState())}
@@ -184,7 +184,9 @@ func (a *app) printShares(w io.Writer, rows []listedShare) error {
 			fmt.Fprintln(table, strings.Join(row.cells(), "\t"))
 		}
 	}
-	if len(rows) == 0 && !a.Quiet {
+	if len(rows) == 0 && a.api.ReadStale() {
+		defer fmt.Fprintln(a.stderr, "it is not known which shares there are: no leader answers, and the node that does has none")
+	} else if len(rows) == 0 && !a.Quiet {
 		defer fmt.Fprintln(a.stderr, "there is no share yet; `tarn replicate DATASET --to HOST` makes one")
 	}
 	return table.Flush()

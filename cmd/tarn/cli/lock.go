@@ -48,7 +48,7 @@ func (c *lockCreate) Run(ctx context.Context, a *app, api *client.Client) (err e
 		}
 	}
 	lock, err := api.Locks.CreateLock(ctx, req)
-	return lockView.printAnswer(a, lock, err)
+	return lockView.printChange(a, lock, err, "the lock is created", "ID", "SHARE", "RULE", "ACTION")
 }
 
 type lockList struct {
@@ -84,7 +84,7 @@ func (c *lockSet) Run(ctx context.Context, a *app, api *client.Client) error {
 		return usage("nothing to set").next("give --action or --reason")
 	}
 	lock, err := api.Locks.UpdateLock(ctx, &tarnv1.UpdateLockRequest{Id: c.Lock, Action: action, LockReason: c.Reason})
-	return lockView.printAnswer(a, lock, err)
+	return lockView.printChange(a, lock, err, "the lock is changed", "ACTION", "REASON")
 }
 
 type lockDelete struct {

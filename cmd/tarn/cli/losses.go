@@ -50,7 +50,7 @@ func (c *shareAcknowledgeLoss) Run(ctx context.Context, a *app, api *client.Clie
 			return err
 		}
 		for _, l := range losses {
-			a.PrintResult(id, "share %s: acknowledged: %s", c.Shares[i], display.Loss(l))
+			a.PrintResult(id, "share %s: acknowledged: %s", c.Shares[i], a.inZone(display.Loss(l)))
 		}
 	}
 	return nil

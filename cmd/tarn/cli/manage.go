@@ -42,6 +42,7 @@ func (c *shareManage) Run(ctx context.Context, a *app, api *client.Client) error
 		p, err := api.Shares.ManageSharePreview(ctx, &tarnv1.ManageSharePreviewRequest{Share: req, MaxWait: c.wait()})
 		return a.printPreview(p, err)
 	}
+	a.warnOfUnused("max-wait", "--dry-run")
 	s, err := api.Shares.ManageShare(ctx, req)
 	if err != nil {
 		return err
@@ -51,7 +52,7 @@ func (c *shareManage) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	}
-	return shareView.printOne(a, a.stdout, s)
+	return shareView.printDone(a, s, c.Dataset+doneText(isAvailable(s), "adopted")+" as share "+nameOf(s), "ID", "Size", "Mount with")
 }
 
 // awaitManaged waits until a dataset has been adopted as a share. The host reports obstacles on the
@@ -209,7 +210,7 @@ func (c *snapshotManage) Run(ctx context.Context, a *app, api *client.Client) er
 			return err
 		}
 	}
-	return snapshotView.printOne(a, a.stdout, s)
+	return snapshotView.printDone(a, s, c.Snapshot+doneText(isAvailable(s), "adopted")+" as snapshot "+nameOf(s), "ID")
 }
 
 type snapshotUnmanage struct {

@@ -48,7 +48,7 @@ func TestManualCommandsParse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	parser, count := testParser(t, kong.PostBuild(addReasonFlags)), 0
+	parser, count := testParser(t), 0
 	for _, path := range pages {
 		page, err := os.ReadFile(path)
 		if err != nil {
@@ -94,9 +94,9 @@ func TestManualCheckFindsMistakes(t *testing.T) {
 	}
 }
 
-func testParser(t *testing.T, more ...kong.Option) *kong.Kong {
+func testParser(t *testing.T) *kong.Kong {
 	t.Helper()
-	parser, err := newParser(new(root), newApp(nil, nil, io.Discard, io.Discard), func(int) {}, more...)
+	parser, err := newParser(new(root), newApp(nil, nil, io.Discard, io.Discard), func(int) {})
 	if err != nil {
 		t.Fatal(err)
 	}

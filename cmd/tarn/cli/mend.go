@@ -31,8 +31,9 @@ func (c *replicaMend) Run(ctx context.Context, a *app, api *client.Client) error
 	if r, _ := api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id}); r.GetDamagedGuid() != 0 {
 		fmt.Fprintln(a.stderr, "it was mended before. An error without a name may still be that of the old copy, which another mend does not end")
 	}
-	if fmt.Fprintln(a.stderr, "the present copy is put aside with all its states, which `tarn history`, `tarn file` and `tarn recover` still find"); c.DryRun {
-		return nil
+	fmt.Fprintln(a.stderr, "the present copy is put aside with all its states, which `tarn history`, `tarn file` and `tarn recover` still find")
+	if c.DryRun {
+		return a.PrintPlan(plan)
 	}
 	if err := a.Confirm(ctx, c.Yes, "Until the transfer ends, this copy cannot take over."); err != nil {
 		return err

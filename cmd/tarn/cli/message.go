@@ -23,7 +23,7 @@ var messageView = view[*tarnv1.UserMessage]{
 		{"RESOURCE", func(m *tarnv1.UserMessage) string { return m.GetResourceType() + " " + m.GetResourceId() }},
 		{"ACTION", (*tarnv1.UserMessage).GetActionId},
 		{"DETAIL", (*tarnv1.UserMessage).GetDetailId},
-		{"MESSAGE", (*tarnv1.UserMessage).GetUserMessage},
+		{"MESSAGE", sentence((*tarnv1.UserMessage).GetUserMessage)},
 	},
 	detail: []column[*tarnv1.UserMessage]{
 		{"ID", (*tarnv1.UserMessage).GetId},
@@ -34,7 +34,7 @@ var messageView = view[*tarnv1.UserMessage]{
 		{"Action", (*tarnv1.UserMessage).GetActionId},
 		{"Detail", (*tarnv1.UserMessage).GetDetailId},
 		{"Request", (*tarnv1.UserMessage).GetRequestId},
-		{"Message", (*tarnv1.UserMessage).GetUserMessage},
+		{"Message", sentence((*tarnv1.UserMessage).GetUserMessage)},
 	},
 }
 

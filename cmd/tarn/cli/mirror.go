@@ -103,17 +103,3 @@ func fileLocksText(s *tarnv1.Share) string {
 	}
 	return limit + "they hold among the clients that mount the same location"
 }
-
-// noteMissingInstances names the replicas of a writable share that did not take a snapshot. Only
-// operators may list instances, so others get no note.
-func (a *app) noteMissingInstances(ctx context.Context, s *tarnv1.Snapshot) {
-	if !a.isWritable(ctx, s.GetShareId()) {
-		return
-	}
-	found, _ := a.api.Snapshots.ListSnapshotInstances(ctx, &tarnv1.ListSnapshotInstancesRequest{SnapshotId: s.GetId()})
-	for _, i := range found.GetSnapshotInstances() {
-		if i.GetStatus() == tarnv1.Status_STATUS_ERROR {
-			fmt.Fprintf(a.stderr, "replica %s does not have the snapshot, so its instance is in error; that is normal for a replica that was behind\n", i.GetReplicaId())
-		}
-	}
-}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/naming"
+	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -192,10 +193,14 @@ func unitOf(word string) time.Duration {
 	return 0
 }
 
-// localText formats a time in the local zone, in a form that is valid as a TIME argument.
-func localText(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.RFC3339) }
-
 // consistentFlag goes with a TIME argument.
 type consistentFlag struct {
 	Consistent bool `help:"Choose only among the states that tarn mark has taken."`
+}
+
+// warnIfNamed warns that the flag has nothing to choose if at is the name of a state.
+func (f consistentFlag) warnIfNamed(a *command.App, at moment) {
+	if f.Consistent && at.name != "" {
+		a.Warn("--consistent has no effect, since --at names the state " + at.name)
+	}
 }

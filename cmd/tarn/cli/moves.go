@@ -90,7 +90,7 @@ var moveView = view[*tarnv1.PlannedMove]{
 			}
 			return m.GetTo() + " (" + m.GetToZone() + ")"
 		}},
-		{"NOTE", moveNote},
+		{"NOTE", sentence(moveNote)},
 	},
 }
 

@@ -26,7 +26,7 @@ var receiverView = view[*tarnv1.Receiver]{
 		{"DESTINATION", (*tarnv1.Receiver).GetDestination},
 		{"PENDING", func(r *tarnv1.Receiver) string { return strconv.Itoa(int(r.GetPending())) }},
 		{"FAILING SINCE", func(r *tarnv1.Receiver) string { return stampText(r.GetFailingSince()) }},
-		{"ERROR", (*tarnv1.Receiver).GetError},
+		{"ERROR", sentence((*tarnv1.Receiver).GetError)},
 	},
 }
 

@@ -49,7 +49,7 @@ func (o *obstacles) among(all []*tarnv1.Problem) (lines []string) {
 	for _, p := range all {
 		key := fmt.Sprint(p.GetKind(), p.GetErrorCode(), p.GetResource().GetId())
 		if (p.GetErrorCode() != 0 || slices.Contains(blockingKinds, p.GetKind())) && len(lines) < maxObstacles && !slices.Contains(o.told, key) {
-			o.told, lines = append(o.told, key), append(lines, "meanwhile: "+command.Printable(p.GetText()))
+			o.told, lines = append(o.told, key), append(lines, "meanwhile: "+command.Sentence(p.GetText()))
 		}
 	}
 	return lines

@@ -35,6 +35,7 @@ type offsiteMount struct {
 }
 
 func (c *offsiteMount) Run(ctx context.Context, a *local.App) error {
+	c.warnIfNamed(a.App, c.At)
 	q := asof.Query{Consistent: c.Consistent}
 	if c.At.Timestamp != nil || c.Consistent && c.At.name == "" {
 		q.At = c.At.orNow()

@@ -72,7 +72,7 @@ func (c *orphansPurge) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	if !c.Wait {
-		return unknownView.printOne(a, a.stdout, ordered)
+		return unknownView.printDone(a, ordered, "orphan "+c.Replica+" is being purged")
 	}
 	err = a.await(ctx, c.waitFlags, "purge", func(ctx context.Context) (progress, error) {
 		left, err := findUnknown(ctx, api, c.Replica)

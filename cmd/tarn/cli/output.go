@@ -12,6 +12,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // column is one column of a list, or one row in the display of a single record.
@@ -56,26 +57,64 @@ func (v view[T]) printOne(a *app, w io.Writer, item T) error {
 	if a.Output != "table" {
 		return a.PrintMachine(w, item)
 	}
-	cols := v.detail
-	if cols == nil {
-		cols = v.list
+	return printRecord(a, w, "", v.rowsOf(item), item)
+}
+
+// printDone reports a change. People get the sentence, and the rows of the record that have one of the heads.
+// Programs get the whole record.
+func (v view[T]) printDone(a *app, item T, done string, heads ...string) error {
+	if !a.ForPeople() {
+		return v.printOne(a, a.stdout, item)
+	}
+	fmt.Fprintln(a.stdout, command.Printable(done))
+	rows := slices.DeleteFunc(slices.Clone(v.rowsOf(item)), func(c column[T]) bool { return !slices.Contains(heads, c.head) })
+	return printRecord(a, a.stdout, "  ", rows, item)
+}
+
+func (v view[T]) rowsOf(item T) []column[T] {
+	rows := v.detail
+	if rows == nil {
+		rows = v.list
 	}
 	if v.adapt != nil {
-		cols = v.adapt(item, cols)
+		return v.adapt(item, rows)
 	}
-	cols = withShareNames(a, cols, []T{item})
+	return rows
+}
+
+// printRecord prints a label and a value for each row. It leaves out the rows without a value, which do not apply.
+func printRecord[T any](a *app, w io.Writer, indent string, rows []column[T], item T) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for i, col := range cols {
-		// The further lines of a multi-line value get no label.
-		for j, line := range strings.Split(command.PrintableLines(col.cell(item)), "\n") {
-			label := strings.ToLower(cols[i].head)
-			if j > 0 {
-				label = ""
-			}
-			fmt.Fprintf(tw, "%s\t%s\n", label, line)
+	for _, row := range withShareNames(a, rows, []T{item}) {
+		label, value := strings.ToLower(row.head), row.cell(item)
+		if value == "" {
+			continue
+		}
+		for line := range strings.SplitSeq(command.PrintableLines(value), "\n") {
+			fmt.Fprintf(tw, "%s%s\t%s\n", indent, label, line)
+			label = "" // the further lines of a value get none
 		}
 	}
 	return tw.Flush()
+}
+
+// doneText says that a change is done, as in "is created", or that it is under way.
+func doneText(complete bool, participle string) string {
+	if complete {
+		return " is " + participle
+	}
+	return " is being " + participle
+}
+
+func isAvailable(record interface{ GetStatus() tarnv1.Status }) bool {
+	return record.GetStatus() == tarnv1.Status_STATUS_AVAILABLE
+}
+
+// advise tells a person the next step after a change.
+func (a *app) advise(format string, args ...any) {
+	if a.ForPeople() {
+		fmt.Fprintf(a.stderr, "next: "+format+"\n", args...)
+	}
 }
 
 // withShareNames returns the columns with names in place of the ids in the column of shares.
@@ -102,6 +141,27 @@ func (v view[T]) printAnswer(a *app, item T, err error) error {
 		return err
 	}
 	return v.printOne(a, a.stdout, item)
+}
+
+// sentence wraps a cell function whose text comes from a node or an agent, and may contain times.
+func sentence[T any](text func(T) string) func(T) string {
+	return func(item T) string { return command.LocalTimes(text(item)) }
+}
+
+// inZone returns a result with its times in the user's zone, unless it is for a program.
+func (a *app) inZone(result string) string {
+	if a.ForPeople() {
+		return command.LocalTimes(result)
+	}
+	return result
+}
+
+// printChange is printDone for the record that a call returned, or returns the call's error.
+func (v view[T]) printChange(a *app, item T, err error, done string, heads ...string) error {
+	if err != nil {
+		return err
+	}
+	return v.printDone(a, item, done, heads...)
 }
 
 // truncated wraps a cell function and cuts a long result. -o json never truncates.

@@ -63,7 +63,7 @@ func (a *app) findMembersAt(ctx context.Context, ids map[string]bool, place stri
 		}
 		var active []*tarnv1.Replica
 		var parts map[string]*tarnv1.Share
-		active, parts, err = a.activeOfMembers(ctx, s)
+		active, parts, err = a.replicasOfMembers(ctx, s, tarnv1.ReplicaState_REPLICA_STATE_ACTIVE)
 		for _, r := range active {
 			if hosts[r.GetShareId()] == nil && (slices.Contains(placesOf(r), place) || parts[r.GetShareId()].GetPath() == place) {
 				hosts[r.GetShareId()] = []string{placeOf(r.GetHost(), r.GetAvailabilityZone())}
@@ -122,6 +122,17 @@ func (a *app) shareNames(ids []string) map[string]string {
 		}
 	}
 	return names
+}
+
+// shareName returns the name of a share for a message, or else its id.
+func (a *app) shareName(id string) string { return cmp.Or(a.shareNames([]string{id})[id], id) }
+
+// nameOf returns the name of a record, or its id if it has none.
+func nameOf(record interface {
+	GetName() string
+	GetId() string
+}) string {
+	return cmp.Or(record.GetName(), record.GetId())
 }
 
 // replicaName returns SHARE/HOST for a message about a replica, or else its id.

@@ -14,7 +14,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// briefWait is how long a promotion may wait, as for a unit to stop, before the reason is worth showing.
+// briefWait is how long a command may wait, as for a unit to stop, before the reason is worth showing.
 const briefWait = 500 * time.Millisecond
 
 // awaitActive waits for the promotion opID to end. After a forced promotion it prints the loss report.
@@ -111,8 +111,11 @@ func printLoss(w io.Writer, op *tarnv1.Promotion) {
 		from = "in " + command.Printable(loss.GetMember()) + ", the member that has lost most"
 	}
 	fmt.Fprintf(w, "kept: everything up to %s (%s)\n", stampText(loss.GetKeptCreatedAt()), from)
-	fmt.Fprintf(w, "lost: what was written after that; the old active was last heard of at %s, with %s in no snapshot\n",
-		stampText(loss.GetLastContact()), bytesText(loss.GetLastKnownDirtyBytes()))
+	text := "lost: the writes after that"
+	if at := loss.GetLastContact(); at != nil {
+		text += "; the old active replica was last heard of at " + stampText(at) + ", and may have taken more since"
+	}
+	fmt.Fprintln(w, text)
 	for _, s := range loss.GetLostSnapshots() {
 		fmt.Fprintf(w, "lost snapshot: %s %s\n", s.GetSnapshotId(), command.Printable(s.GetName()))
 	}

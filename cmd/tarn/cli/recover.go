@@ -20,6 +20,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
+	"tarn/controlplane/recovery"
 	"tarn/internal/display"
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -94,12 +95,17 @@ var storedView = view[*tarnv1.LeftCopy]{
 		{"COPY", (*tarnv1.LeftCopy).GetDataset},
 		{"DATASETS", func(c *tarnv1.LeftCopy) string { return fmt.Sprint(c.GetDatasets()) }},
 		{"SIZE", func(c *tarnv1.LeftCopy) string { return bytesText(c.GetUsedBytes()) }},
-		{"NEWEST STATE", func(c *tarnv1.LeftCopy) string { return localText(c.GetNewestAt()) }},
+		{"NEWEST STATE", func(c *tarnv1.LeftCopy) string { return stampText(c.GetNewestAt()) }},
 	},
 }
 
 // list prints the copies of the host or pool.
 func (c *recoverCmd) list(ctx context.Context, a *app) error {
+	for _, flag := range []string{"into", "alone", "at", "no-history", "consistent", "newest"} {
+		if a.given(flag) {
+			return usage("--%s needs the name of a copy", flag).next("`tarn recover --from %s` lists the names", shellWord(c.From))
+		}
+	}
 	own, _ := conf.Load(install.AgentFile)
 	from := hostpool.Host(c.From)
 	plan, err := a.planRecovery(ctx, &tarnv1.RecoverSharesRequest{FromHost: c.From, ToHost: cmp.Or(c.To, own.Name, from), List: true})
@@ -153,7 +159,7 @@ func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverS
 	printRecovery(a.stderr, req, plan)
 	if c.DryRun && len(plan.GetShares()) > 0 {
 		printLeft(a.stderr, req, plan)
-		return cmp.Or(c.finishBackups(a, host, plan, false), incomplete(req, plan))
+		return cmp.Or(c.finishBackups(a, host, plan, false), a.PrintPlan(plan), incomplete(req, plan))
 	}
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() == "" }) {
 		if plan, err = c.begin(ctx, a, own.Defaults(), req, plan); err != nil {
@@ -262,35 +268,41 @@ func treePath(s *tarnv1.RecoveredShare) string {
 
 // incomplete returns the error for a recovery that has not brought all that it was to bring, or nil.
 func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
-	for _, s := range plan.GetShares() {
-		if s.GetObstacle() != "" {
-			code := map[bool]int{true: exitUnavailable, false: exitRefused}[s.GetWaits()]
-			return fail(code, "%q is not back: %s", s.GetName(), command.Printable(s.GetObstacle())).next("repeat the command when that is mended")
-		}
-	}
-	var missing []string
-	for _, c := range plan.GetLeft() {
-		if c.GetMissing() {
-			missing = append(missing, c.GetName())
-		}
-	}
-	unlabelled := func(c *tarnv1.LeftCopy) bool { return c.GetReason() == tarnv1.LeftReason_LEFT_REASON_UNLABELLED }
-	elsewhere := func(lost *tarnv1.LeftCopy) bool { // its copy may be on another pool than that of its group
-		return lost.GetReason() == tarnv1.LeftReason_LEFT_REASON_NO_COPY &&
-			(len(plan.GetAbsentPools()) > 0 || slices.ContainsFunc(plan.GetLeft(), func(c *tarnv1.LeftCopy) bool { return c != lost && c.GetName() == lost.GetName() }))
-	}
-	switch {
-	case len(missing) > 0:
-		return fail(exitRefused, "the recovery lacks %s", command.SomeOf(missing)).next("the lines above have a command for each")
-	case slices.ContainsFunc(plan.GetLeft(), elsewhere):
+	switch cmp.Or(plan.GetVerdict(), recovery.Verdict(plan)) { // a node before 0.8 gives none
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_COMPLETE:
+		return nil
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_OBSTACLE:
+		return firstObstacle(plan)
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_MISSING:
+		return fail(exitRefused, "the recovery lacks %s", command.SomeOf(missingNames(plan))).next("the lines above have a command for each")
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_ELSEWHERE:
 		return fail(exitRefused, "some lost shares are not back").next("import the pools, or run the commands above")
-	case len(plan.GetShares()) == 0:
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_NOTHING:
 		return fail(exitNotFound, "no share of which %s has a complete copy is lost", req.GetFromHost()).
 			next("`tarn recover NAME --from %s` brings one copy back, also beside its owner", req.GetFromHost())
-	case slices.ContainsFunc(plan.GetLeft(), unlabelled):
-		return fail(exitRefused, "some copies have no description, and may be of lost shares").next("upgrade tarn on that host if it is older, and run the commands above")
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED:
+		return fail(exitRefused, "some copies have no description, and may be of lost shares").
+			next("upgrade tarn on that host if it is older, and run the commands above")
 	}
-	return nil
+	return fail(exitRefused, "the recovery is not complete").next("a newer tarn says why")
+}
+
+func firstObstacle(plan *tarnv1.Recovery) error {
+	s := plan.GetShares()[slices.IndexFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() != "" })]
+	code := exitRefused
+	if s.GetWaits() {
+		code = exitUnavailable
+	}
+	return fail(code, "%q is not back: %s", s.GetName(), command.Printable(s.GetObstacle())).next("repeat the command when that is mended")
+}
+
+func missingNames(plan *tarnv1.Recovery) (names []string) {
+	for _, c := range plan.GetLeft() {
+		if c.GetMissing() {
+			names = append(names, c.GetName())
+		}
+	}
+	return names
 }
 
 // awaitRecovery waits until the shares of a plan are served, and returns their active replicas. A backup ends instead.
@@ -327,7 +339,7 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 	}
 	all, parts := []*tarnv1.Replica{heir}, map[string]*tarnv1.Share{id: s}
 	if err == nil && s.GetTree() != nil {
-		all, parts, err = a.activeOfMembers(ctx, s)
+		all, parts, err = a.replicasOfMembers(ctx, s, tarnv1.ReplicaState_REPLICA_STATE_ACTIVE)
 	}
 	p = progress{text: "receives", fraction: -1}
 	for _, r := range all {
@@ -345,19 +357,4 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 		p.text = map[bool]string{false: "has arrived, and is being mounted", true: "has arrived, and is being handed over"}[s.GetServing().GetBackup()]
 	}
 	return heir, p, err
-}
-
-// activeOfMembers returns the active replicas of a group's shares, and those shares by id.
-func (a *app) activeOfMembers(ctx context.Context, group *tarnv1.Share) (all []*tarnv1.Replica, parts map[string]*tarnv1.Share, err error) {
-	members, err := a.members(ctx, group)
-	parts = map[string]*tarnv1.Share{}
-	for _, m := range members {
-		parts[m.GetId()] = m
-	}
-	const atOnce = 100
-	for ids := range slices.Chunk(slices.Sorted(maps.Keys(parts)), atOnce) {
-		page, unlisted := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareIds: ids, ReplicaState: tarnv1.ReplicaState_REPLICA_STATE_ACTIVE, Limit: atOnce})
-		all, err = append(all, page.GetReplicas()...), cmp.Or(err, unlisted)
-	}
-	return all, parts, err
 }

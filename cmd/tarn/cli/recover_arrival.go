@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -14,9 +13,9 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/agent/naming"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
 func firstRow(s *tarnv1.RecoveredShare) *tarnv1.RecoveredDataset {
@@ -34,7 +33,7 @@ func printRows(w io.Writer, rows []*tarnv1.RecoveredDataset) {
 		if row.GetWithoutHistory() {
 			size = "up to " + size + ", without its history"
 		}
-		fmt.Fprintf(table, "    %s\t%s\t%s\n", command.Printable(row.GetName()), localText(row.GetState().GetTakenAt()), size+asideText(row.GetPutAside()))
+		fmt.Fprintf(table, "    %s\t%s\t%s\n", command.Printable(row.GetName()), stampText(row.GetState().GetTakenAt()), size+asideText(row.GetPutAside()))
 	}
 	_ = table.Flush() // the plan goes to the terminal
 }
@@ -45,18 +44,6 @@ func asideText(aside bool) string {
 		return "  (was put aside later)"
 	}
 	return ""
-}
-
-func runZFS(args ...string) (string, error) {
-	cmd, err := zfs.Command("zfs", args)
-	if err != nil {
-		return "", err
-	}
-	said, err := cmd.CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("%s", cmp.Or(string(bytes.TrimSpace(said)), err.Error()))
-	}
-	return string(said), nil
 }
 
 // checkArrived has the receiving host compare its datasets with the rows of a plan.
@@ -118,65 +105,55 @@ func (c *recoverFlags) checkPool(plan *tarnv1.Recovery, look bool) error {
 			return usage("only the backup of a whole pool can come back as a pool").next("name a dataset, as in --into %s/restored", c.pool)
 		}
 	}
-	listing, _ := runZFS("list", "-H", "-r", "-o", "name", c.pool) // the plan has checked the pool
-	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() != "" }) {
-		return nil // it is refused for that, and a dry run still prints the steps after an arrival
+	if !look || slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return s.GetObstacle() != "" }) {
+		return nil // an obstacle refuses it, and a dry run still prints the steps after an arrival
 	}
-	for name := range strings.Lines(listing) {
-		if top := topBelow(c.pool, strings.TrimSpace(name)); look && top != "" && !strings.HasPrefix(top, naming.FormerRoot) && top != "tarn" {
-			return fail(exitRefused, "pool %s is not empty: it has %[1]s/%s", c.pool, top).next("name an empty pool, or a dataset, as in --into %s/restored", c.pool)
-		}
+	if used := rootcmd.DatasetInUse(c.pool); used != "" {
+		return fail(exitRefused, "pool %s is not empty: it has %s", c.pool, used).next("name an empty pool, or a dataset, as in --into %s/restored", c.pool)
 	}
 	return nil
 }
 
-// topBelow returns the first component of a dataset's name below root, or "".
-func topBelow(root, dataset string) string {
-	top, _, _ := strings.Cut(strings.TrimPrefix(dataset+"/", root+"/"), "/")
-	return top
-}
-
-// asPool returns the zfs commands that move the members from their root up to a pool, and the arrival after them, in which the
-// pool has the properties of the former root. Without a pool it changes nothing.
-func (all arrival) asPool(pool string) (renames [][]string, moved arrival) {
-	if pool == "" {
-		return nil, all
-	}
-	root := all.names()[0]
-	moved, renamed := arrival{}, map[string]bool{}
-	for _, name := range all.names() {
-		moved[pool+strings.TrimPrefix(name, root)] = all[name]
-		if top := topBelow(root, name); top != "" && !renamed[top] {
-			renames, renamed[top] = append(renames, []string{"rename", root + "/" + top, pool + "/" + top}), true
-		}
-	}
-	moved[pool] = &tarnv1.RecordedDataset{Properties: all[root].GetProperties()} // it has not the key of the former root
-	return renames, moved
-}
-
 // finishBackups prints the commands that make the recovered backups usable. With run, it runs the harmless ones.
 func (c *recoverFlags) finishBackups(a *app, host string, plan *tarnv1.Recovery, run bool) error {
+	w := a.stdout
+	if a.Output != "table" { // stdout has one document
+		w = a.stderr
+	}
 	for _, s := range plan.GetShares() {
 		if len(s.GetRecorded()) == 0 || s.GetObstacle() != "" && !c.DryRun {
 			continue
 		}
-		renames, all := arrival(s.GetRecorded()).asPool(c.pool)
-		unset := append(renames, all.steps(true)...)
-		if run {
-			for _, args := range renames {
-				if _, err := runZFS(args...); err != nil {
-					return fail(exitFailure, "the data are in %s, and could not be renamed: %w", s.GetDataset(), err).next("the same command with --dry-run prints the steps")
-				}
-			}
-			unset = all.setHarmless(a.stderr)
+		unset, err := c.finishBackup(a, s, run)
+		if err != nil {
+			return err
 		}
 		if c.pool != "" {
 			fmt.Fprintf(a.stderr, "the files of the former root itself, if it had any, are in the dataset %s. To use them, with its key loaded if it has one:\n"+
 				"  for p in readonly=off canmount=on mountpoint=/%[1]s; do zfs set $p %[1]s; done; zfs mount -a\n", s.GetDataset())
 		}
-		all.printNextSteps(a.stdout, host, unset)
+		_, moved := rootcmd.Arrival(s.GetRecorded()).AsPool(c.pool)
+		printNextSteps(w, moved, host, unset)
 	}
 	return nil
+}
+
+// finishBackup returns the harmless steps after a backup's arrival that are left to do. With run, those are the failed ones.
+func (c *recoverFlags) finishBackup(a *app, s *tarnv1.RecoveredShare, run bool) (left [][]string, _ error) {
+	all := rootcmd.Arrival(s.GetRecorded())
+	if !run {
+		renames, moved := all.AsPool(c.pool)
+		return append(renames, moved.Steps(true)...), nil
+	}
+	err := all.Finish(c.pool, func(step []string, err error) {
+		left = append(left, step)
+		fmt.Fprintln(a.stderr, command.Printable(err.Error()))
+	})
+	if err != nil {
+		return nil, fail(exitFailure, "the data are in %s, and could not be renamed: %w", s.GetDataset(), err).
+			next("the same command with --dry-run prints the steps")
+	}
+	return left, nil
 }
 
 // unreadableAdvice returns the way around the error of a replica that is being recovered, if its source may be damaged.

@@ -3,16 +3,18 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"tarn/agent/rootcmd"
 )
 
 func TestStepsAfterTheRecoveryOfABackup(t *testing.T) {
-	all := arrival{
+	all := rootcmd.Arrival{
 		"p/r":      {Name: "rpool", KeyRoot: "rpool", KeyFormat: "passphrase", Properties: map[string]string{"canmount": "off", "quota": "0"}},
 		"p/r/a b":  {Name: "rpool/a b", KeyRoot: "rpool", KeyFormat: "passphrase", Properties: map[string]string{"mountpoint": "/$(reboot)", "exec": "on"}},
 		"p/r/disk": {Name: "rpool/disk", Volume: true, Properties: map[string]string{"refreservation": "4096"}},
 	}
 	var out strings.Builder
-	all.printNextSteps(&out, "s2", all.steps(true))
+	printNextSteps(&out, all, "s2", all.Steps(true))
 	var got string
 	for line := range strings.Lines(out.String()) {
 		if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, "zfs inherit") {

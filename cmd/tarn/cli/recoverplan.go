@@ -45,14 +45,14 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	} else if s.GetDataset() != "" {
 		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
 	}
-	fmt.Fprintf(w, "  it goes on from the state of %s\n", localText(s.GetMoment()))
+	fmt.Fprintf(w, "  it goes on from the state of %s\n", stampText(s.GetMoment()))
 	if s.GetLosesEncryption() {
 		fmt.Fprintln(w, "  it is stored UNENCRYPTED there, although its copy or its new parent is encrypted; a pool with a key at its top would encrypt it")
 	}
 	printNewerCopies(w, req, s)
 	printRows(w, s.GetRows())
 	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {
-		fmt.Fprintf(w, "  each dataset has its newest state at or before that time; the oldest of those is of %s\n", localText(first))
+		fmt.Fprintf(w, "  each dataset has its newest state at or before that time; the oldest of those is of %s\n", stampText(first))
 	}
 	if s.GetNoCommonMoment() {
 		fmt.Fprintln(w, "  no moment is recorded that all members have. Each goes on from its newest state, so they may not fit together")
@@ -67,7 +67,7 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 		fmt.Fprintf(w, "  its replicas on %s count as lost\n", strings.Join(s.GetGivenUp(), ", "))
 	}
 	if s.GetObstacle() != "" {
-		fmt.Fprintf(w, "  it cannot come back now: %s\n", command.Printable(s.GetObstacle()))
+		fmt.Fprintf(w, "  it cannot come back now: %s\n", command.Sentence(s.GetObstacle()))
 	}
 }
 
@@ -84,7 +84,7 @@ func printNewerCopies(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.R
 			advice = "tarn offsite recover " + shellWord(from) + " " + c.GetShareId()
 		}
 		fmt.Fprintf(w, "  %s has later states, up to %s. To go on from those instead: %s --to %s\n",
-			from, localText(c.GetNewestAt()), advice, shellWord(req.GetToHost()))
+			from, stampText(c.GetNewestAt()), advice, shellWord(req.GetToHost()))
 	}
 }
 
@@ -108,7 +108,7 @@ func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recov
 			tarnv1.LeftReason_LEFT_REASON_BACKUP: "a backup", tarnv1.LeftReason_LEFT_REASON_NO_STATE: "a dataset without such a state, but",
 			tarnv1.LeftReason_LEFT_REASON_NOT_ASKED: "a dataset below it", tarnv1.LeftReason_LEFT_REASON_MOVED: "a dataset that was moved there later,",
 		}[c.GetReason()]
-		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, localText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
+		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, stampText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
 	}
 	for _, pool := range plan.GetAbsentPools() {
 		fmt.Fprintf(w, "pool %s of %s is not imported, so its copies are not known\n", pool, host)

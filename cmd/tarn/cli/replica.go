@@ -17,7 +17,7 @@ type replicaCmd struct {
 	Create            replicaCreate         `cmd:"" help:"Add a replica to a share. The scheduler prefers a zone that has none yet. A writable share gets its second and third together."`
 	List              replicaList           `cmd:"" help:"List replicas with their lag."`
 	Show              replicaShow           `cmd:"" help:"Show one replica."`
-	Promote           replicaPromote        `cmd:"" help:"Make a replica the active one. In a writable share this changes nothing."`
+	Promote           replicaPromote        `cmd:"" help:"For scripts; see tarn promote. Make a replica the active one, without a plan. In a writable share this changes nothing."`
 	CancelPromotion   replicaCancel         `cmd:"" help:"Cancel a share's promotion, so that the previous active replica takes writes again."`
 	Mend              replicaMend           `cmd:"" help:"Put a damaged copy aside with its history, and make a new one; operators only."`
 	Resync            replicaResync         `cmd:"" help:"Compare a replica's snapshots with its source again, and send it the latest writes; operators only."`
@@ -58,21 +58,21 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Host", (*tarnv1.Replica).GetHost},
 		{"Writable", func(r *tarnv1.Replica) string { return boolText(r.GetObserved().GetWritable()) }},
 		{"Lag", display.Lag},
-		{"Behind", behindText},
-		{"Why behind", display.LagReason},
+		{"Behind", sentence(behindText)},
+		{"Why behind", sentence(display.LagReason)},
 		{"Transfer", func(r *tarnv1.Replica) string { return transferText(r.GetObserved().GetTransfer()) }},
 		{"Used", func(r *tarnv1.Replica) string { return bytesText(r.GetObserved().GetUsedBytes()) }},
 		{"Head", headText},
 		{"Own policy", (*tarnv1.Replica).GetKeep},
-		{"Placement", display.Placement},
+		{"Placement", sentence(display.Placement)},
 		{"May be away", offsiteText},
 		{"History", func(r *tarnv1.Replica) string { return extentText(r.GetObserved().GetHistory()) }},
-		{"Last clean scrub", display.Scrub},
+		{"Last clean scrub", sentence(display.Scrub)},
 		{"Key", func(r *tarnv1.Replica) string { return keyText(r.GetObserved()) }},
 		{"Mountpoint", func(r *tarnv1.Replica) string { return r.GetObserved().GetMountpoint() }},
 		{"Export locations", func(r *tarnv1.Replica) string { return locationsText(r.GetExportLocations()) }},
 		{"Mount with", func(r *tarnv1.Replica) string { return mountsText(r.GetExportLocations()) }},
-		{"Error", display.ReplicaError},
+		{"Error", sentence(display.ReplicaError)},
 		{"Divergent copies", divergentText},
 		{"Dataset", (*tarnv1.Replica).GetDataset},
 		{"Managed from", (*tarnv1.Replica).GetManagedFrom},
@@ -171,6 +171,13 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if err != nil {
 		return err
 	}
+	offsite, err := c.over(nil)
+	if err = cmp.Or(err, checkTyped(map[string]string{extraspec.KeepKey: c.Keep})); err != nil {
+		return err
+	}
+	if c.Into+c.FromDataset == "" {
+		a.warnOfUnused("max-wait", "--into")
+	}
 	shareID, err := a.shareID(ctx, c.Share)
 	if err != nil {
 		return err
@@ -185,10 +192,6 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if err != nil {
 		return err
 	}
-	offsite, err := c.over(nil)
-	if err = cmp.Or(err, checkTyped(map[string]string{extraspec.KeepKey: c.Keep})); err != nil {
-		return err
-	}
 	c.takeUpOrphan(ctx, a, shareID)
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{
 		Id: c.ID, ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, Metadata: metadata,
@@ -199,15 +202,21 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	}
 	if s, _ := a.share(ctx, shareID); s.GetMirror() != nil {
 		r, err = c.joinMirror(ctx, a, s, r)
-		return replicaView.printAnswer(a, r, err)
+		return c.report(ctx, a, r, err)
 	}
 	if c.Wait {
 		a.SetPending("the replica is made all the same", "`tarn replica delete "+r.GetId()+"` takes it back")
-		if r, err = a.awaitInSync(ctx, c.waitFlags, r.GetId()); err != nil {
-			return err
-		}
+		r, err = a.awaitInSync(ctx, c.waitFlags, r.GetId())
 	}
-	return replicaView.printOne(a, a.stdout, r)
+	return c.report(ctx, a, r, err)
+}
+
+func (c *replicaCreate) report(ctx context.Context, a *app, r *tarnv1.Replica, err error) error {
+	if err != nil {
+		return err
+	}
+	done := "replica " + a.replicaName(ctx, r.GetId()) + doneText(c.Wait, "created")
+	return replicaView.printDone(a, r, done, "ID", "Replica state", "Lag", "Dataset", "Mount with")
 }
 
 // awaitInSync waits until a replica is available and in_sync (or active, for writable shares).
@@ -265,6 +274,9 @@ type replicaList struct {
 }
 
 func (c *replicaList) request(ctx context.Context, a *app) (*tarnv1.ListReplicasRequest, error) {
+	if c.Of != "" && c.Share != "" && c.Of != c.Share {
+		return nil, usage("the share is given twice, %q and %q", c.Of, c.Share)
+	}
 	state, err := parseEnum[tarnv1.ReplicaState]("--replica-state", c.ReplicaState)
 	if err != nil {
 		return nil, err

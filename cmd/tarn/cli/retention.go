@@ -156,7 +156,7 @@ var verdictView = view[placedVerdict]{
 			}
 			return "stays"
 		}},
-		{"BECAUSE", func(v placedVerdict) string { return causesText(v.RetentionVerdict) }},
+		{"BECAUSE", sentence(func(v placedVerdict) string { return causesText(v.RetentionVerdict) })},
 	},
 }
 

@@ -65,7 +65,7 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	}
-	return shareView.printOne(a, a.stdout, s)
+	return shareView.printDone(a, s, "share "+c.Share+doneText(c.Wait, "reverted")+"; NFS clients have to mount it again")
 }
 
 // requestRevert explains the wait for a host that has just died, which the leader asks for its containers.
@@ -104,7 +104,7 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 	}
 	h, err := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: shareID, At: req.GetAt(), Consistent: c.Consistent})
 	for _, state := range h.GetStates() {
-		req.ExpectedGuid, target = state.GetGuid(), "its state of "+localText(state.GetTakenAt())
+		req.ExpectedGuid, target = state.GetGuid(), "its state of "+stampText(state.GetTakenAt())
 	}
 	if len(h.GetStates()) > 1 {
 		target = fmt.Sprintf("the states of %d datasets; the newest is %s", len(h.GetStates()), strings.Replace(target, "its state ", "", 1))

@@ -28,8 +28,8 @@ type root struct {
 	Status    statusCmd       `cmd:"" group:"everyday" help:"Show the health of the cluster, and its problems."`
 	History   shareHistory    `cmd:"" group:"everyday" help:"List the earlier states of a share."`
 	File      fileCmd         `cmd:"" group:"everyday" help:"Find and restore earlier versions of files and directories."`
-	Promote   promoteCmd      `cmd:"" group:"everyday" help:"Move a share or a tree to its copy. Only --force can lose writes."`
-	Takeover  takeoverCmd     `cmd:"" group:"everyday" help:"Take over the shares of a server that is off."`
+	Promote   promoteCmd      `cmd:"" group:"everyday" help:"Move one share or tree to its copy. Only --force can lose writes."`
+	Takeover  takeoverCmd     `cmd:"" group:"everyday" help:"On one of two servers: take over the shares of the other, which is off."`
 	Recover   recoverCmd      `cmd:"" group:"everyday" help:"Bring a lost share, a member or a backup back from a copy."`
 	Doctor    local.DoctorCmd `cmd:"" group:"everyday" help:"Check this machine, and print a fix for each problem."`
 
@@ -44,7 +44,7 @@ type root struct {
 	ShareType    shareTypeCmd          `cmd:"" group:"shares" help:"Named sets of extra specs that control placement and replication."`
 	AllowDataset local.AllowDatasetCmd `cmd:"" group:"shares" name:"allow-dataset" help:"As root, let tarn keep a dataset of this machine in place, also below /var or /opt."`
 
-	Host             hostCmd             `cmd:"" group:"cluster" help:"Storage hosts."`
+	Host             hostCmd             `cmd:"" group:"cluster" help:"Storage hosts: their state, evacuation, failover, failback and drain."`
 	Pool             poolCmd             `cmd:"" group:"cluster" help:"Storage pools, as the scheduler sees them."`
 	Zone             zoneCmd             `cmd:"" group:"cluster" help:"Availability zones: their state, failover, evacuation and failback; operators only."`
 	Rebalance        rebalanceCmd        `cmd:"" group:"cluster" help:"Move copies from full pools to empty ones. No active replica moves."`
@@ -111,37 +111,45 @@ func (p Program) Run(ctx context.Context, args, env []string, stdin io.Reader, s
 func run(ctx context.Context, args []string, a *app) int {
 	var grammar root
 	exited := -1
-	parser, err := newParser(&grammar, a, func(code int) { exited = code }, kong.PostBuild(addReasonFlags))
+	parser, err := newParser(&grammar, a, func(code int) { exited = code })
 	if err != nil {
 		fmt.Fprintln(a.stderr, "tarn:", err)
 		return exitFailure
 	}
-	parsed, err := parser.Parse(expandShorthands(args))
+	args = expandShorthands(args)
+	parsed, err := parser.Parse(args)
 	if exited >= 0 {
 		return exited
 	}
-	if err != nil && commandPath(parsed, err) == "check " { // kong's exit code 2 would mean CRITICAL to a monitoring system
+	path := commandPath(parsed, err)
+	if err == nil {
+		a.Globals, a.parser, a.parsed = grammar.Globals, parser, parsed
+		err = cmp.Or(refuseEmpty(parsed), a.checkFlags(args))
+	} else if word, advice := nearMiss(args); path == "" && advice != "" {
+		err = usage("there is no command %s", word).next("%s", advice)
+	} else {
+		err = usage("%w", err).next("%s", usageHint(err, path))
+	}
+	switch {
+	case err == nil:
+		return a.execute(ctx)
+	case path == "check ": // exit code 2 would mean CRITICAL to a monitoring system
 		return a.report(a.reportUnknown(err))
 	}
-	if advice := nearMiss(args); err != nil && advice != "" {
-		return a.report(usage("there is no command %s", args[0]).next("%s", advice))
-	}
-	if err != nil {
-		return a.report(usage("%w", err).next("%s", usageHint(err, commandPath(parsed, err))))
-	}
-	if err := refuseEmpty(parsed); err != nil {
-		return a.report(err)
-	}
-	a.Globals = grammar.Globals
+	return a.report(err)
+}
+
+// execute runs the parsed command, and returns its exit code.
+func (a *app) execute(ctx context.Context) int {
+	parsed := a.parsed
 	a.Because = strings.Join(strings.FieldsFunc(cmp.Or(a.Because, givenReason(parsed)), unicode.IsControl), " ") // it is sent in an HTTP header
-	a.parser = parser
 	a.key, a.keyMinted = mintKey(parsed)
 	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
 		a.staleAfter = command.LeaderPatience
 	}
 	a.destroys = slices.Contains([]string{"share delete", "share unmanage", "share revert"}, strings.TrimSpace(commandPath(parsed, nil)))
 	parsed.BindTo(ctx, (*context.Context)(nil))
-	err = parsed.BindToProvider(a.client)
+	err := parsed.BindToProvider(a.client)
 	if err == nil {
 		err = parsed.Run(a, &local.App{App: a.App, API: localAPI{a}})
 	}
@@ -151,6 +159,9 @@ func run(ctx context.Context, args []string, a *app) int {
 	}
 	if err != nil {
 		return a.report(a.explainEarlyExit(ctx, a.doubtAbsence(err)))
+	}
+	if ctx.Err() == nil { // a watch and a daemon end with ctx
+		a.WarnOfUnusedFormat()
 	}
 	return exitOK
 }
@@ -178,13 +189,14 @@ func Grammar() (*kong.Application, error) {
 	return parser.Model, nil
 }
 
-func newParser(grammar *root, a *app, exit func(int), more ...kong.Option) (*kong.Kong, error) {
-	parser, err := kong.New(grammar, append(more,
+func newParser(grammar *root, a *app, exit func(int)) (*kong.Kong, error) {
+	parser, err := kong.New(grammar,
 		kong.Name("tarn"),
 		kong.Description(description+"\n\n"+conventions),
 		kong.ExplicitGroups(commandGroups),
 		helpVariables,
 		kong.Help(printHelp),
+		kong.PostBuild(addReasonFlags),
 		kong.PostBuild(addExamples),
 		kong.PostBuild(hideTimesOfGroupSnapshot),
 		kong.Writers(a.stdout, a.stderr),
@@ -195,7 +207,7 @@ func newParser(grammar *root, a *app, exit func(int), more ...kong.Option) (*kon
 		kong.Resolvers(envResolver(a.Env)),
 		decimals(),
 		kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(decodeDuration)),
-	)...)
+	)
 	if err != nil {
 		return nil, fmt.Errorf("build command line: %w", err)
 	}

@@ -27,7 +27,7 @@ type shareCmd struct {
 	Delete          shareDelete          `cmd:"" help:"Delete shares permanently, or recoverably with --soft."`
 	Restore         shareRestore         `cmd:"" help:"Restore shares that were deleted with --soft."`
 	Revert          shareRevert          `cmd:"" help:"Revert a share to a past time, or to its latest snapshot."`
-	History         shareHistory         `cmd:"" help:"List the past states of a share."`
+	History         shareHistory         `cmd:"" help:"The same as tarn history."`
 	Retention       shareRetention       `cmd:"" help:"Show which replication snapshots each replica keeps, and why."`
 	Manage          shareManage          `cmd:"" help:"Adopt an existing dataset as a share, with its snapshots; operators only."`
 	Unmanage        shareUnmanage        `cmd:"" help:"Remove a share from tarn and keep its dataset; operators only."`
@@ -56,8 +56,8 @@ var shareView = view[*tarnv1.Share]{
 		{"Description", (*tarnv1.Share).GetDescription},
 		{"Project", (*tarnv1.Share).GetProjectId},
 		{"Status", func(s *tarnv1.Share) string { return enumText(s.GetStatus()) }},
-		{"Served", display.Served},
-		{"Deleted softly", deletedText},
+		{"Served", sentence(display.Served)},
+		{"Deleted softly", sentence(deletedText)},
 		{"Size", shareSizeText},
 		{"Protocol", (*tarnv1.Share).GetShareProto},
 		{"Share type", (*tarnv1.Share).GetShareTypeName},
@@ -79,11 +79,11 @@ var shareView = view[*tarnv1.Share]{
 		{"From share", originText},
 		{"Metadata", func(s *tarnv1.Share) string { return mapText(s.GetMetadata()) }},
 		{"Public", func(s *tarnv1.Share) string { return boolText(s.GetIsPublic()) }},
-		{"May write", writerText},
+		{"May write", sentence(writerText)},
 		{"Epoch", func(s *tarnv1.Share) string { return fmt.Sprint(s.GetFencing().GetEpoch()) }},
-		{"By proof", proofText},
-		{"Promotion", promotionText},
-		{"Lost", lossesText},
+		{"By proof", sentence(proofText)},
+		{"Promotion", sentence(promotionText)},
+		{"Lost", sentence(lossesText)},
 		{"Created", func(s *tarnv1.Share) string { return stampText(s.GetCreatedAt()) }},
 	},
 }
@@ -180,7 +180,9 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	}
-	return shareView.printOne(a, a.stdout, s)
+	err = shareView.printDone(a, s, "share "+nameOf(s)+doneText(isAvailable(s), "created"), "ID", "Size", "Host", "Mount with")
+	a.advise("`tarn access allow %s ADDRESS` lets NFS clients in", shellWord(command.Printable(nameOf(s))))
+	return err
 }
 
 // awaitAvailable polls a record until its status is available, and returns it. An error status ends
@@ -261,8 +263,8 @@ func (c *shareShow) Run(ctx context.Context, a *app, api *client.Client) error {
 		shown, err = api.Shares.GetShare(ctx, req)
 		return shown, err
 	})
-	if err == nil && a.Output == "table" && !a.Quiet {
-		a.printUncopied(ctx, a.stdout, shown, "HOST")
+	if err == nil && a.ForPeople() {
+		a.printUncopied(ctx, a.stdout, shown, anyHost)
 	}
 	return err
 }
@@ -270,12 +272,12 @@ func (c *shareShow) Run(ctx context.Context, a *app, api *client.Client) error {
 // printUncopied names the datasets that the copies of a share do not get, and the copies that lack its older history.
 func (a *app) printUncopied(ctx context.Context, w io.Writer, s *tarnv1.Share, to string) {
 	owner, _ := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: s.GetFencing().GetOwnerReplicaId()}) // the share is shown all the same
-	printLeftOut(w, "", owner.GetObserved().GetLeftOut(), to)
+	a.printLeftOut(ctx, w, "", owner.GetObserved().GetLeftOut(), to)
 	oldest := owner.GetObserved().GetHistory().GetSince()
 	for _, h := range s.GetHistories() {
 		if since := h.GetExtent().GetSince(); oldest != nil && since.AsTime().Sub(oldest.AsTime()) > time.Hour { // hosts prune at different times
 			fmt.Fprintf(w, "not copied to %s: the states from %s until %s; `tarn replica create %s --keep POLICY` makes a copy with a longer history\n",
-				placeOf(h.GetHost(), h.GetAvailabilityZone()), localText(oldest), localText(since), s.GetId())
+				placeOf(h.GetHost(), h.GetAvailabilityZone()), stampText(oldest), stampText(since), s.GetId())
 		}
 	}
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
@@ -33,7 +34,7 @@ func (c *resizeArgs) resize(ctx context.Context, a *app, call resizeCall) error 
 			return err
 		}
 	}
-	return shareView.printOne(a, a.stdout, s)
+	return shareView.printDone(a, s, "share "+c.Share+doneText(s.GetPendingSizeGib() == 0, "resized"), "Size")
 }
 
 type shareExtend struct{ resizeArgs }
@@ -83,12 +84,13 @@ func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
 		return err
 	}
 	var s *tarnv1.Share
+	var effects *tarnv1.ShareSpecsChange
 	if specs != nil {
 		specs.Id, specs.Now = id, c.Now
 		if err := a.confirmSpecs(ctx, specs, c.keepFlags); err != nil {
 			return err
 		}
-		if s, err = a.setSpecs(ctx, specs); err != nil || c.DryRun {
+		if s, effects, err = a.setSpecs(ctx, specs); err != nil || c.DryRun {
 			return err
 		}
 	}
@@ -106,7 +108,25 @@ func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
 			return err
 		}
 	}
-	return shareView.printOne(a, a.stdout, s)
+	return c.report(a, s, effects)
+}
+
+// report prints the parts of the share that the flags have changed. effects may be nil.
+func (c *shareSet) report(a *app, s *tarnv1.Share, effects *tarnv1.ShareSpecsChange) error {
+	var heads []string
+	for head, changed := range map[string]bool{
+		"Name": c.Name != nil, "Description": c.Description != nil, "Public": c.Public != nil,
+		"Metadata": len(c.Property) > 0, "Service address": c.AddressPool+c.ServiceAddress != "",
+	} {
+		if changed {
+			heads = append(heads, head)
+		}
+	}
+	err := shareView.printDone(a, s, "share "+c.Share+" is changed", heads...)
+	if len(effects.GetChanges()) > 0 && a.ForPeople() {
+		fmt.Fprint(a.stdout, changeText(&tarnv1.ShareSpecsChange{Changes: effects.GetChanges()}))
+	}
+	return err
 }
 
 type shareUnset struct {
@@ -120,7 +140,7 @@ func (c *shareUnset) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	s, err := api.Shares.UnsetShareMetadata(ctx, &tarnv1.UnsetMetadataRequest{Id: id, Keys: c.Keys})
-	return shareView.printAnswer(a, s, err)
+	return shareView.printChange(a, s, err, "share "+c.Share+" is changed", "Metadata")
 }
 
 type shareDelete struct {
@@ -200,7 +220,7 @@ func (v view[T]) resetStatus(ctx context.Context, a *app, ref, text string, idOf
 		return err
 	}
 	item, err := reset(ctx, &tarnv1.ResetStatusRequest{Id: id, Status: status})
-	return v.printAnswer(a, item, err)
+	return v.printChange(a, item, err, "the status of "+ref+" is reset", "Status")
 }
 
 type shareResetState struct {

@@ -66,7 +66,7 @@ type shareNetworkCreate struct {
 
 func (c *shareNetworkCreate) Run(ctx context.Context, a *app, api *client.Client) error {
 	n, err := api.Networks.CreateShareNetwork(ctx, &tarnv1.CreateShareNetworkRequest{Id: c.ID, Name: c.Name, Description: c.Description})
-	return shareNetworkView.printAnswer(a, n, err)
+	return shareNetworkView.printChange(a, n, err, "share network "+c.Name+" is created", "ID")
 }
 
 type shareNetworkSet struct {
@@ -80,7 +80,7 @@ func (c *shareNetworkSet) Run(ctx context.Context, a *app, api *client.Client) e
 		return usage("nothing to set").next("give --name or --description")
 	}
 	n, err := api.Networks.UpdateShareNetwork(ctx, &tarnv1.UpdateShareNetworkRequest{Id: c.ShareNetwork, Name: c.Name, Description: c.Description})
-	return shareNetworkView.printAnswer(a, n, err)
+	return shareNetworkView.printChange(a, n, err, "share network "+c.ShareNetwork+" is changed", "Name", "Description")
 }
 
 type shareNetworkList struct {
@@ -123,10 +123,13 @@ type subnetAdd struct {
 }
 
 func (c *subnetAdd) Run(ctx context.Context, a *app, api *client.Client) error {
+	if err := checkAll("--range", c.Range); err != nil {
+		return err
+	}
 	n, err := api.Networks.AddSubnet(ctx, &tarnv1.AddSubnetRequest{Id: c.ShareNetwork, Subnet: &tarnv1.Subnet{
 		AvailabilityZone: c.Zone, Cidr: c.Cidr, Gateway: c.Gateway, Ranges: listAfterFlag(nil, c.Range), SegmentationId: c.Vlan, Mtu: c.Mtu, Tag: c.Tag,
 	}})
-	return shareNetworkView.printAnswer(a, n, err)
+	return shareNetworkView.printChange(a, n, err, "the subnet is added to "+c.ShareNetwork, "Subnets")
 }
 
 type subnetRemove struct {
@@ -142,7 +145,7 @@ func (c *subnetRemove) Run(ctx context.Context, a *app, api *client.Client) erro
 	for _, s := range n.GetSubnets() {
 		if c.Subnet == s.GetId() || c.Subnet == s.GetCidr() || c.Subnet == cmp.Or(s.GetAvailabilityZone(), "default") {
 			n, err = api.Networks.RemoveSubnet(ctx, &tarnv1.RemoveSubnetRequest{Id: n.GetId(), SubnetId: s.GetId()})
-			return shareNetworkView.printAnswer(a, n, err)
+			return shareNetworkView.printChange(a, n, err, "the subnet is removed from "+c.ShareNetwork, "Subnets")
 		}
 	}
 	return fail(exitNotFound, "the network has no subnet with the id, CIDR or zone %q", c.Subnet).next("`tarn share-network show %s` lists them", n.GetId())

@@ -156,28 +156,32 @@ func sizeSpec(flag, text string) (string, error) {
 	return strconv.FormatInt(int64(size), 10), nil
 }
 
-// setSpecs changes a share's extra specs and returns the share. In a dry run it prints the changes and
-// returns nil.
-func (a *app) setSpecs(ctx context.Context, req *tarnv1.SetShareSpecsRequest) (*tarnv1.Share, error) {
+// setSpecs changes a share's extra specs, and returns the share and the effects. A dry run prints them instead.
+func (a *app) setSpecs(ctx context.Context, req *tarnv1.SetShareSpecsRequest) (*tarnv1.Share, *tarnv1.ShareSpecsChange, error) {
 	answer, err := a.api.Shares.SetShareSpecs(ctx, req)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	c := answer.GetChange()
-	if !req.GetDryRun() {
-		for _, u := range c.GetUnmet() {
-			fmt.Fprintln(a.stderr, unmetText(u))
-		}
-		return answer.GetShare(), nil
+	if req.GetDryRun() {
+		return nil, nil, a.printSpecsPlan(c)
 	}
+	for _, u := range c.GetUnmet() {
+		fmt.Fprintln(a.stderr, unmetText(u))
+	}
+	return answer.GetShare(), c, nil
+}
+
+// printSpecsPlan prints the result of a dry run. It fails if the change would be refused.
+func (a *app) printSpecsPlan(c *tarnv1.ShareSpecsChange) error {
 	if a.Output != "table" {
-		return nil, a.PrintMachine(a.stdout, c)
+		return a.PrintMachine(a.stdout, c)
 	}
 	fmt.Fprintf(a.stdout, "%s\n%s", command.Printable(cmp.Or(c.GetShareName(), c.GetShareId())), changeText(c))
 	if len(c.GetObstacles()) > 0 {
-		return nil, fail(exitRefused, "the share cannot change in this way")
+		return fail(exitRefused, "the share cannot change in this way")
 	}
-	return nil, nil
+	return nil
 }
 
 // changeText describes the effects of a change of extra specs on a share, in indented lines.

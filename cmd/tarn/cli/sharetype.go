@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
@@ -55,7 +56,7 @@ type shareTypeCreate struct {
 	Default         bool     `help:"Use this type for shares that are created without one."`
 }
 
-func (c *shareTypeCreate) specs() (map[string]string, error) {
+func (c *shareTypeCreate) specs(a *app) (map[string]string, error) {
 	specs, err := parsePairs("--spec", c.Spec)
 	if err != nil {
 		return nil, err
@@ -66,9 +67,16 @@ func (c *shareTypeCreate) specs() (map[string]string, error) {
 		extraspec.FromSnapshotKey:    boolText(c.Snapshots && !extraspec.Encrypted(specs)),
 		extraspec.ReplicationTypeKey: c.ReplicationType, extraspec.RPOKey: c.Rpo,
 	}
-	// --spec overrides the dedicated flags and their defaults.
+	flags := map[string]string{
+		extraspec.ServersKey: "driver-handles-share-servers", extraspec.SnapshotsKey: "snapshots",
+		extraspec.ReplicationTypeKey: "replication-type", extraspec.RPOKey: "rpo",
+	}
 	for key, value := range short {
-		if _, given := specs[key]; !given && value != "" {
+		own, given := specs[key]
+		if given && a.given(flags[key]) && !strings.EqualFold(own, value) {
+			return nil, usage("%s is given twice: by --spec and by --%s", key, flags[key])
+		}
+		if !given && value != "" {
 			specs[key] = value
 		}
 	}
@@ -76,7 +84,7 @@ func (c *shareTypeCreate) specs() (map[string]string, error) {
 }
 
 func (c *shareTypeCreate) Run(ctx context.Context, a *app, api *client.Client) error {
-	specs, err := c.specs()
+	specs, err := c.specs(a)
 	if err != nil {
 		return err
 	}
@@ -93,7 +101,7 @@ func (c *shareTypeCreate) Run(ctx context.Context, a *app, api *client.Client) e
 			return err
 		}
 	}
-	return shareTypeView.printOne(a, a.stdout, t)
+	return shareTypeView.printDone(a, t, "share type "+c.Name+" is created", "ID", "Extra specs")
 }
 
 type shareTypeList struct {
@@ -164,7 +172,7 @@ func (c *shareTypeSet) Run(ctx context.Context, a *app, api *client.Client) erro
 			return err
 		}
 	}
-	return shareTypeView.printOne(a, a.stdout, t)
+	return shareTypeView.printDone(a, t, "share type "+c.Type+" is changed", "Name", "Description", "Extra specs", "Public", "Default")
 }
 
 // printApplyHint tells the user that a changed type does not affect existing shares until `share-type
@@ -190,7 +198,7 @@ func (c *shareTypeUnset) Run(ctx context.Context, a *app, api *client.Client) er
 		return err
 	}
 	a.printApplyHint(t)
-	return shareTypeView.printOne(a, a.stdout, t)
+	return shareTypeView.printDone(a, t, "share type "+c.Type+" is changed", "Extra specs")
 }
 
 type shareTypeDelete struct {
@@ -235,7 +243,7 @@ func (c *typeAccessAdd) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	t, err := api.ShareTypes.AddProjectAccess(ctx, req)
-	return shareTypeView.printAnswer(a, t, err)
+	return shareTypeView.printChange(a, t, err, "project "+c.ProjectID+" may use share type "+c.Type)
 }
 
 type typeAccessRemove struct{ typeAccessArgs }
@@ -246,5 +254,5 @@ func (c *typeAccessRemove) Run(ctx context.Context, a *app, api *client.Client) 
 		return err
 	}
 	t, err := api.ShareTypes.RemoveProjectAccess(ctx, req)
-	return shareTypeView.printAnswer(a, t, err)
+	return shareTypeView.printChange(a, t, err, "project "+c.ProjectID+" may no longer use share type "+c.Type)
 }

@@ -18,7 +18,7 @@ import (
 func (a *app) warnOfLife(signs ...*tarnv1.SignOfLife) {
 	for _, sign := range signs {
 		if sign != nil {
-			fmt.Fprintf(a.stderr, "warning: %s\n", command.Printable(display.SignOfLife(sign)))
+			fmt.Fprintf(a.stderr, "warning: %s\n", command.Sentence(display.SignOfLife(sign)))
 		}
 	}
 }

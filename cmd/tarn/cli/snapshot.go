@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -85,12 +84,11 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 	if c.Wait {
 		a.SetPending("the snapshot is taken all the same", "`tarn snapshot delete "+s.GetId()+"` removes it")
 		a.held = blockingHost{share: shareID, by: isActive}
-		if s, err = awaitAvailable(ctx, a, c.waitFlags, "snapshot "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Snapshots.GetSnapshot); err != nil {
+		if s, err = a.awaitSnapshot(ctx, c.waitFlags, s); err != nil {
 			return err
 		}
-		a.noteMissingInstances(ctx, s)
 	}
-	return snapshotView.printOne(a, a.stdout, s)
+	return snapshotView.printDone(a, s, "snapshot "+nameOf(s)+doneText(isAvailable(s), "taken"), "ID", "Taken")
 }
 
 type snapshotList struct {
@@ -154,7 +152,7 @@ func (c *snapshotSet) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	s, err := api.Snapshots.UpdateSnapshot(ctx, &tarnv1.UpdateSnapshotRequest{Id: id, Name: c.Name, Description: c.Description, Metadata: metadata})
-	return snapshotView.printAnswer(a, s, err)
+	return snapshotView.printChange(a, s, err, "snapshot "+c.Snapshot+" is changed", "Name", "Description", "Metadata")
 }
 
 type snapshotUnset struct {
@@ -168,7 +166,7 @@ func (c *snapshotUnset) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	s, err := api.Snapshots.UpdateSnapshot(ctx, &tarnv1.UpdateSnapshotRequest{Id: id, Metadata: &tarnv1.MetadataChange{Unset: c.Keys}})
-	return snapshotView.printAnswer(a, s, err)
+	return snapshotView.printChange(a, s, err, "snapshot "+c.Snapshot+" is changed", "Metadata")
 }
 
 // propertyFlags are the flags that change a record's metadata.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -18,7 +19,7 @@ func (a *app) softDelete(ctx context.Context, flags waitFlags, shares []target[*
 		if err := a.awaitRules(ctx, flags, t.ref, s.GetId()); err != nil {
 			return err
 		}
-		a.PrintResult(s.GetId(), "share %s is deleted softly, %s; tarn share restore %s brings it back", t.ref, deletedText(s), s.GetId())
+		a.PrintResult(s.GetId(), "share %s is deleted softly, %s; tarn share restore %s brings it back", t.ref, a.inZone(deletedText(s)), s.GetId())
 	}
 	return nil
 }
@@ -68,5 +69,5 @@ func deletedText(s *tarnv1.Share) string {
 	case s.GetScheduledToBeDeletedAt() == nil:
 		return "kept until somebody restores or deletes it"
 	}
-	return "kept until " + stampText(s.GetScheduledToBeDeletedAt())
+	return "kept until " + display.Stamp(s.GetScheduledToBeDeletedAt())
 }

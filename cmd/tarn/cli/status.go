@@ -78,7 +78,7 @@ func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStat
 		printVersions(w, s.GetRaftServers(), a.knownHosts(ctx))
 	}
 	for _, p := range s.GetProblems() {
-		fmt.Fprintf(w, "problem   %s\n", command.Printable(p))
+		fmt.Fprintf(w, "problem   %s\n", command.Sentence(p))
 	}
 	if !machines {
 		return nil

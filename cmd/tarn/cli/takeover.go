@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/machine"
@@ -21,6 +23,7 @@ type takeoverCmd struct {
 	Off            []string      `help:"Attest that you have made sure that this server is off; the same as --NAME-is-off. Repeatable; audited." placeholder:"NAME"`
 	IgnoreOpenPort bool          `help:"Go on although that server accepts connections, as when another machine has its address now."`
 	Reason         string        `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
+	DryRun         bool          `help:"Print the plan, and change nothing."`
 	Timeout        time.Duration `help:"How long to wait for each step." default:"5m"`
 }
 
@@ -44,9 +47,12 @@ func (c *takeoverCmd) Run(ctx context.Context, a *app, api *client.Client) error
 		return usage("which server is off?").next("make sure that it is, for one that is only cut off goes on taking writes; then `tarn takeover --%s-is-off`",
 			cmp.Or(other.GetName(), "NAME"))
 	}
-	other, err := c.continueWithoutPeer(ctx, a)
+	node, other, err := c.continueWithoutPeer(ctx, a)
 	if err != nil {
 		return err
+	}
+	if c.DryRun && node.GetWaitsFor() != "" {
+		return c.planWithoutLeader(ctx, a, other)
 	}
 	all, err := api.Hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{})
 	if err != nil {
@@ -59,28 +65,34 @@ func (c *takeoverCmd) Run(ctx context.Context, a *app, api *client.Client) error
 	for _, h := range off {
 		err = errors.Join(err, c.move(ctx, a, h))
 	}
-	if err != nil {
+	if err != nil || c.DryRun {
 		return err
 	}
 	return c.awaitServed(ctx, a)
 }
 
-// continueWithoutPeer asks the control plane to continue without the node that is off, and returns
-// that node. It returns nil if no node has to be excluded.
-func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (*tarnv1.OtherNode, error) {
-	node, err := a.api.Operator.TakeOver(ctx, &tarnv1.TakeOverRequest{Off: c.Off, IgnoreOpenPort: c.IgnoreOpenPort})
-	switch other := node.GetOther(); {
-	case err != nil:
-		return nil, err
-	case other == nil || !c.isNamed(other.GetName()) && !c.isNamed(node.GetName()):
-		return nil, nil
-	case c.isNamed(node.GetName()) || !other.GetSilent():
-		return nil, fail(exitRefused, "%s is not off: its control-plane node answers", strings.Join(c.Off, " or ")).
-			next("`tarn promote SHARE --to HOST` moves a share without loss")
-	default:
-		fmt.Fprintf(a.stderr, "the control plane goes on without %s, which joins by itself when it is back\n", other.GetName())
-		return other, nil
+// continueWithoutPeer asks a control-plane node to continue without the one that is off, and returns
+// both. other is nil if no node has to be excluded.
+func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (node *tarnv1.ControlNode, other *tarnv1.OtherNode, err error) {
+	call := a.api.Operator.TakeOver
+	if c.DryRun {
+		call = a.api.Operator.CheckTakeOver
 	}
+	node, err = call(ctx, &tarnv1.TakeOverRequest{Off: c.Off, IgnoreOpenPort: c.IgnoreOpenPort})
+	switch other = node.GetOther(); {
+	case c.DryRun && connect.CodeOf(err) == connect.CodeUnimplemented:
+		return nil, nil, fail(exitRefused, "the control-plane node is older than 0.8, and has no dry run; nothing was changed").
+			next("on a terminal, the command without --dry-run shows the loss of each share, and asks")
+	case err != nil:
+		return nil, nil, err
+	case other == nil || !c.isNamed(other.GetName()) && !c.isNamed(node.GetName()):
+		return node, nil, nil
+	case c.isNamed(node.GetName()) || !other.GetSilent():
+		return nil, nil, fail(exitRefused, "%s is not off: its control-plane node answers", strings.Join(c.Off, " or ")).
+			next("`tarn promote SHARE --to HOST` moves a share without loss")
+	}
+	fmt.Fprintf(a.stderr, "the control plane goes on without %s, which joins by itself when it is back\n", other.GetName())
+	return node, other, nil
 }
 
 func (c *takeoverCmd) isNamed(server string) bool {
@@ -114,8 +126,13 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 	if err != nil {
 		return err
 	}
-	failover := hostFailover{failoverFlags: failoverFlags{Reason: cmp.Or(c.Reason, h.GetName()+" is off"), AttestHostIsDown: true, Timeout: c.Timeout}}
-	failover.Host, failover.Yes = h.GetName(), !a.WillAsk(c.Yes)
+	failover := hostFailover{hostArg{h.GetName()}, failoverFlags{
+		YesFlag:          command.YesFlag{Yes: !a.WillAsk(c.Yes)},
+		Reason:           cmp.Or(c.Reason, h.GetName()+" is off"),
+		AttestHostIsDown: true,
+		DryRun:           c.DryRun,
+		Timeout:          c.Timeout,
+	}}
 	return failover.Run(ctx, a, a.api)
 }
 

@@ -32,7 +32,7 @@ var unknownView = view[*tarnv1.UnknownReplica]{
 		{"USED", func(u *tarnv1.UnknownReplica) string { return bytesText(u.GetUsedBytes()) }},
 		{"HOST", (*tarnv1.UnknownReplica).GetHost},
 		{"DATASET", (*tarnv1.UnknownReplica).GetDataset},
-		{"STATE", unknownStateText},
+		{"STATE", sentence(unknownStateText)},
 	},
 }
 
@@ -79,7 +79,7 @@ type unknownAdopt struct {
 
 func (c *unknownAdopt) Run(ctx context.Context, a *app, api *client.Client) error {
 	r, err := api.Replicas.AdoptUnknownReplica(ctx, &tarnv1.UnknownReplicaRequest{ReplicaId: c.Replica})
-	return replicaView.printAnswer(a, r, err)
+	return replicaView.printChange(a, r, err, "replica "+c.Replica+" belongs to its share again", "Share", "Host", "Replica state")
 }
 
 type unknownDismiss struct {
@@ -88,5 +88,5 @@ type unknownDismiss struct {
 
 func (c *unknownDismiss) Run(ctx context.Context, a *app, api *client.Client) error {
 	share, err := api.Replicas.DismissUnknownReplica(ctx, &tarnv1.UnknownReplicaRequest{ReplicaId: c.Replica})
-	return shareView.printAnswer(a, share, err)
+	return shareView.printChange(a, share, err, "share "+nameOf(share)+" goes on without replica "+c.Replica+", whose data stay on its host", "May write")
 }

@@ -32,6 +32,8 @@ func (c *userEnv) Run(ctx context.Context, a *app, api *client.Client) error {
 	token, u, err := c.existingToken(ctx, a, api)
 	if err == nil && token == "" {
 		token, u, err = c.renewToken(ctx, a, api)
+	} else if err == nil {
+		a.warnOfUnused("ttl", "a new token")
 	}
 	if err != nil {
 		return err

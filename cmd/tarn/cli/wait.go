@@ -18,7 +18,7 @@ import (
 // waitFlags make a command block until the cluster has finished its work.
 type waitFlags struct {
 	Wait    bool          `help:"Wait until the operation is complete, and show progress on stderr."`
-	Timeout time.Duration `help:"Timeout of --wait." default:"10m"`
+	Timeout time.Duration `with:"wait" help:"Timeout of --wait." default:"10m"`
 }
 
 // progress is the result of one poll of work in progress.
@@ -88,6 +88,7 @@ func newMeter(a *app, what string) *meter {
 }
 
 func (m *meter) show(p progress) {
+	p.text, p.figures = command.LocalTimes(p.text), command.LocalTimes(p.figures)
 	line := p.text
 	if m.tty {
 		line += p.figures + progressBar(p)

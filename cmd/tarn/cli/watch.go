@@ -15,7 +15,7 @@ import (
 // watchFlags make a command print its list or record repeatedly until it is interrupted.
 type watchFlags struct {
 	Watch    bool          `short:"w" help:"Print the output again whenever it changes, until interrupted."`
-	Interval time.Duration `help:"Polling interval of --watch." default:"1s"`
+	Interval time.Duration `with:"watch" help:"Polling interval of --watch." default:"1s"`
 }
 
 // repeat calls render once, or at every interval with --watch. A changed output replaces the screen on

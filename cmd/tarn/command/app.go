@@ -44,6 +44,8 @@ type App struct {
 
 	// results buffers the JSON or YAML results until the command ends.
 	results []result
+	// printedMachine is set once JSON or YAML has been printed.
+	printedMachine bool
 
 	// mu guards warned, the set of warnings that have been printed.
 	mu     sync.Mutex

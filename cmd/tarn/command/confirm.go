@@ -24,6 +24,14 @@ func (a *App) Confirm(ctx context.Context, yes bool, format string, args ...any)
 	return nil
 }
 
+// Announce is Confirm for a part of a plan, which is printed also when there is no question.
+func (a *App) Announce(ctx context.Context, yes bool, format string, args ...any) error {
+	if !a.WillAsk(yes) {
+		fmt.Fprintf(a.Stderr, format+"\n", args...)
+	}
+	return a.Confirm(ctx, yes, format, args...)
+}
+
 // Ask prints a question and returns the user's answer. Call it only before the command has changed
 // anything: an interruption is reported as "nothing was done".
 func (a *App) Ask(ctx context.Context, question string) (string, error) {

@@ -18,6 +18,7 @@ import (
 // PrintMachine prints a value as JSON or YAML, as --output selects. Protobuf messages and slices of
 // them use the field names of the .proto files.
 func (a *App) PrintMachine(w io.Writer, value any) error {
+	a.printedMachine = true
 	data, err := encodeJSON(value)
 	if err != nil {
 		return err
@@ -36,6 +37,24 @@ func (a *App) PrintMachine(w io.Writer, value any) error {
 	pretty.WriteByte('\n')
 	_, err = pretty.WriteTo(w)
 	return err
+}
+
+// ForPeople reports whether the output is text, and neither JSON, YAML nor ids.
+func (a *App) ForPeople() bool { return a.Output == "table" && !a.Quiet }
+
+// PrintPlan prints the plan of a dry run as JSON or YAML, if --output selects one. People get it as text on stderr.
+func (a *App) PrintPlan(plan any) error {
+	if a.Output == "table" {
+		return nil
+	}
+	return a.PrintMachine(a.Stdout, plan)
+}
+
+// WarnOfUnusedFormat warns if --output has asked for JSON or YAML, and the command has printed none.
+func (a *App) WarnOfUnusedFormat() {
+	if a.Output != "table" && !a.Quiet && !a.printedMachine {
+		a.Warn("-o " + a.Output + " had no effect: this command has no result in that format")
+	}
 }
 
 func encodeJSON(value any) ([]byte, error) {

@@ -1,0 +1,144 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	"tarn/cmd/tarn/command"
+	"tarn/internal/extraspec"
+	"tarn/internal/promotion"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// plan prints the steps of the promotion, and asks for confirmation. It returns the refusal that the promotion would get.
+func (c *promoteCmd) plan(ctx context.Context, a *app, s switchover) error {
+	preview, err := c.check(ctx, a, s)
+	if err != nil {
+		return err
+	}
+	silent := preview.GetOwnerSilent()
+	if !c.AttestHostIsDown || c.DryRun { // otherwise the attestation is questioned
+		a.warnOfLife(silent.GetSignOfLife())
+	}
+	old := s.place(s.all[max(0, slices.IndexFunc(s.all, isActive))])
+	steps := c.plannedSteps(old)
+	if c.Force {
+		steps = append(c.forcedSteps(old, silent, s.share), a.leftBehind(ctx, old, s)...)
+	}
+	if s.share.GetServiceAddress() == nil && len(s.share.GetExportLocations()) > 0 {
+		steps = append(steps, "NFS clients have to mount it from "+s.place(s.to)+" afterwards")
+	}
+	fmt.Fprintf(a.stderr, "%s:\n  %s\n", s.title(old, silent), strings.Join(steps, "\n  "))
+	if c.DryRun {
+		return a.PrintPlan(preview)
+	}
+	return a.Confirm(ctx, c.Yes, "Writes pause during the switch.")
+}
+
+// check returns the preview of the promotion, or the refusal that it would get. An older node has no preview.
+func (c *promoteCmd) check(ctx context.Context, a *app, s switchover) (*tarnv1.PromotionPreview, error) {
+	req, err := c.request(s.to.GetId())
+	if err != nil {
+		return nil, err
+	}
+	if _, err := a.api.Replicas.CheckPromotion(ctx, req); connect.CodeOf(err) != connect.CodeUnimplemented && err != nil {
+		return nil, err
+	} else if err != nil && c.DryRun && c.Force {
+		a.Warn("the control plane is older than 0.8, so the dry run does not check limits on the loss")
+	}
+	preview, err := a.api.Replicas.PreviewPromotion(ctx, &tarnv1.GetRequest{Id: s.to.GetId()})
+	obstacle := preview.GetObstacle()
+	if c.Force {
+		obstacle = preview.GetForcedObstacle()
+	}
+	switch op, _ := promotion.Running(s.share.GetFencing()); {
+	case connect.CodeOf(err) == connect.CodeUnimplemented && !c.DryRun:
+		return nil, nil
+	case obstacle != "" && op != c.OpID: // the preview is of a new promotion
+		return nil, fail(exitRefused, "%s", obstacle).next("`tarn replica list %s` shows its copies", shellWord(nameOf(s.share)))
+	}
+	return preview, err
+}
+
+func (s switchover) title(old string, silent *tarnv1.OwnerSilent) string {
+	text := command.Printable(nameOf(s.share))
+	if s.share.GetTree() != nil {
+		text += ", with " + command.Plural(int(s.share.GetMembers()), "member") + ","
+	}
+	text += " moves from " + old + " to " + s.place(s.to)
+	if silent.GetLoss() == nil { // otherwise the lag has grown since the owner was lost
+		text += " (" + lagText(s.to) + ")"
+	}
+	return text
+}
+
+func (c *promoteCmd) plannedSteps(old string) []string {
+	steps := []string{
+		old + " stops writing, sends its last changes, and becomes the copy; nothing is lost",
+		"programs on " + old + " have to close their files in it",
+	}
+	if c.AtOnce {
+		steps = append(steps, "it stops at once, so writes are refused until the copy has caught up")
+	}
+	return steps
+}
+
+func (c *promoteCmd) forcedSteps(old string, silent *tarnv1.OwnerSilent, s *tarnv1.Share) (steps []string) {
+	if loss := failoverLoss(silent); loss != "" {
+		steps = append(steps, "it loses at most "+loss+", and any writes that "+old+" has taken since its last contact")
+	} else {
+		steps = append(steps, "the writes that "+old+" cannot send any more are lost")
+		if s.GetTree() != nil {
+			steps = append(steps, membersText(s))
+		}
+	}
+	steps = append(steps, old+" keeps the lost writes as a divergent copy, if it still has them")
+	if c.AttestHostIsDown {
+		return append(steps, "it is taken over on your word that "+old+" is off, which the audit log records")
+	}
+	if silent.GetMissingProof() == tarnv1.MissingProof_MISSING_PROOF_ATTESTATION {
+		return append(steps, "it waits until you have made sure that "+old+" is off, and say so with --attest-host-is-down")
+	}
+	if silent != nil {
+		steps = append(steps, "it is taken over "+takeoverTime(silent, false))
+	}
+	return steps
+}
+
+// leftBehind returns a line that names the members of a tree without a copy beside that of the group, if there are any.
+func (a *app) leftBehind(ctx context.Context, old string, s switchover) []string {
+	if s.share.GetTree() == nil || s.to.GetHost() == "" { // only operators see hosts
+		return nil
+	}
+	all, parts, err := a.replicasOfMembers(ctx, s.share, tarnv1.ReplicaState_REPLICA_STATE_UNSPECIFIED)
+	if err != nil {
+		return []string{"it is not known whether each member has a copy there: " + command.ErrorText(err)}
+	}
+	for _, r := range all {
+		if r.GetHost() == s.to.GetHost() && r.GetLaunchedAt() != nil {
+			delete(parts, r.GetShareId())
+		}
+	}
+	delete(parts, s.share.GetId())
+	var names []string
+	for _, m := range parts {
+		names = append(names, m.GetName())
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.Sort(names)
+	return []string{"these members have no copy there, and all their data stay on " + old + ": " + command.SomeOf(names)}
+}
+
+// membersText says from which states the members of a tree go on if its owner cannot send.
+func membersText(s *tarnv1.Share) string {
+	if extraspec.OneInstant(s.GetExtraSpecs()) {
+		return "its members then go on from one instant, if their copies have one in common"
+	}
+	return "each member then goes on from its own newest state"
+}
