@@ -19,7 +19,8 @@ PACK := NFPM='$(TOOLS)/nfpm' deploy/package/pack '$(DIST)' '$(VERSION)'
 
 .PHONY: build
 build: needs-go ## Build bin/tarn, a static binary.
-	CGO_ENABLED=0 go build -trimpath -ldflags '-X main.version=$(VERSION)' -o $(TARN) ./cmd/tarn
+	@echo 'Building $(TARN). The first build takes several minutes.'
+	@CGO_ENABLED=0 go build -v -trimpath -ldflags '-X main.version=$(VERSION)' -o $(TARN) ./cmd/tarn 2>&1 | deploy/build-progress >&2
 
 .PHONY: install
 install: ## Install program, units, man pages, completions and manual: PREFIX=/usr/local DESTDIR=.
