@@ -23,7 +23,9 @@ TARN  := bin/tarn
 
 # KEEP=1 leaves the demo's cluster running; SCRAPE=dir saves every /metrics of it;
 # STORAGE=zfs gives its hosts real pools, as root (packages: see deploy/README.md);
-# PACE=10 makes all its times ten times as long, for slow machines.
+# PACE=10 makes all its times ten times as long, for slow machines;
+# FULL=1 prints every command of it with all its output.
+FULL    ?=
 KEEP    ?=
 SCRAPE  ?=
 PACE    ?=
@@ -55,8 +57,8 @@ needs-go:
 include deploy/release.mk
 
 .PHONY: demo
-demo: build ## Start a cluster of real processes and walk through what tarn does.
-	./$(TARN) demo --storage $(STORAGE) $(if $(KEEP),--keep) $(if $(SCRAPE),--scrape $(SCRAPE)) $(if $(PACE),--pace $(PACE))
+demo: build ## Start a cluster of real processes and walk through what tarn does: KEEP=1 FULL=1.
+	@./$(TARN) demo --storage $(STORAGE) $(if $(FULL),--full) $(if $(KEEP),--keep) $(if $(SCRAPE),--scrape $(SCRAPE)) $(if $(PACE),--pace $(PACE))
 
 # Most tests wait more than they compute, so several packages run on each processor, the longest first.
 # gotestsum prints a line for each package, and the output of failed tests at the end.

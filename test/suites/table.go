@@ -39,7 +39,7 @@ var gate = suite{name: "gate", installs: []string{"test"}, steps: []step{
 		command:   `test -n "${MANILA_WIRE:-}" || test -d ` + recordings,
 		otherwise: "the comparison with a real Manila did not run: its recordings are missing (MANILA_WIRE=DIR)",
 	}},
-	{name: "demo", command: "make demo STORAGE=zfs"},
+	{name: "demo", command: "test/demo STORAGE=zfs"},
 	{name: "package", packages: "./test/deploy", run: packageOfGate},
 }}
 
@@ -59,7 +59,8 @@ var suites = []suite{
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
 		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
-		step{name: "demo", command: "make demo"},
+		step{name: "demo", command: "test/demo"},
+		step{name: "demo-kept", command: "test/demo STORAGE=zfs KEEP=1"},
 		step{name: "demo-nobody", command: "test/as-nobody bin/tarn demo"}),
 	onHost("alerts", step{packages: "./test/e2e", run: e2eOfAlerts, env: e2e, flags: asNobody}),
 	{name: "clients", installs: []string{"test", "clients"}, steps: []step{

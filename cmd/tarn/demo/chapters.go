@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,35 +20,35 @@ const (
 )
 
 func (s *story) lookAround(ctx context.Context) error {
-	for _, args := range [][]string{{"dev", "status"}, {"host", "list"}, {"pool", "list"}, {"status"}} {
-		if err := s.tarn(ctx, args...); err != nil {
-			return err
-		}
+	if err := s.tarnEach(ctx, hidden, [][]string{{"dev", "status"}, {"host", "list"}, {"status"}}); err != nil {
+		return err
+	}
+	if err := s.tarn(ctx, typed, "pool", "list"); err != nil {
+		return err
 	}
 	if engine := s.cluster.Engine(); engine != "" {
-		if err := s.tarn(ctx, "dev", "exec", "agent2", "zpool", "list"); err != nil {
+		if err := s.tarn(ctx, hidden, "dev", "exec", "agent2", "zpool", "list"); err != nil {
 			return err
 		}
-		s.say("   the pools are real, in files of this directory; what drives them is %s", engine)
+		s.say("   the pools are real: %s keeps them in files", engine)
 	}
 	pools, err := s.api.Hosts.ListPools(ctx, &tarnv1.ListPoolsRequest{})
 	if err != nil {
 		return err
 	}
-	return s.check(len(pools.GetPools()) == 5, "4 agents advertise 5 pools in one replication domain")
+	return s.check(len(pools.GetPools()) == 5, "the 4 hosts offer 5 pools")
 }
 
 func (s *story) createShare(ctx context.Context) error {
 	rpo := s.cluster.Paced(10 * time.Second)
-	s.title(fmt.Sprintf("A share type that promises a readable copy, at most %.0f s behind, and a share in zone 1", rpo.Seconds()))
-	for _, args := range [][]string{
+	s.title("A share is a file system. This one's type asks for readable copies, at most %.0f s behind.", rpo.Seconds())
+	err := s.tarnEach(ctx, typed, [][]string{
 		{"share-type", "create", typeName, "--replication-type", "readable", "--rpo", rpo.String(), "-e", "tarn:keep=15m:all,2h:5m"},
 		{"share", "create", shareName, "--type", typeName, "--size", "1", "--zone", firstZone, "--wait"},
 		{"access", "allow", shareName, "127.0.0.0/8", "--wait"},
-	} {
-		if err := s.tarn(ctx, args...); err != nil {
-			return err
-		}
+	})
+	if err != nil {
+		return err
 	}
 	shares, err := s.api.Shares.ListShares(ctx, &tarnv1.ListSharesRequest{Name: shareName})
 	if err != nil || len(shares.GetShares()) != 1 {
@@ -55,26 +56,27 @@ func (s *story) createShare(ctx context.Context) error {
 	}
 	share := shares.GetShares()[0]
 	s.share, s.first = share.GetId(), share.GetFencing().GetOwnerReplicaId()
-	return s.check(share.GetAvailabilityZone() == firstZone, "the share is in %s", firstZone)
+	return s.check(share.GetAvailabilityZone() == firstZone, "the share is in zone %s", firstZone)
 }
 
 func (s *story) writeFiles(ctx context.Context) error {
-	s.title("Write real files into it")
 	dir, err := s.mountpoint(ctx, s.first)
 	if err != nil {
 		return err
 	}
+	s.waitFor("writing files")
 	s.files = filetree.New(1)
 	if err := s.files.Fill(dir); err != nil {
 		return err
 	}
-	s.say("   %d files, %.1f MiB, written and synced below %s", s.files.Count, float64(s.files.Bytes)/(1<<20), dir)
+	s.say("   the demo has written %d files into it, %.1f MiB in all", s.files.Count, float64(s.files.Bytes)/(1<<20))
+	s.detail("   they are below %s", dir)
 	return nil
 }
 
 func (s *story) addReplica(ctx context.Context) error {
-	s.title("A replica in zone 2")
-	if err := s.tarn(ctx, "replica", "create", shareName, "--zone", nextZone, "--wait"); err != nil {
+	s.title("The share gets a copy in the other zone.")
+	if err := s.tarn(ctx, typed, "replica", "create", shareName, "--zone", nextZone, "--wait"); err != nil {
 		return err
 	}
 	replicas, err := s.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: s.share})
@@ -86,14 +88,22 @@ func (s *story) addReplica(ctx context.Context) error {
 			s.second = r.GetId()
 		}
 	}
-	if err := s.tarn(ctx, "replica", "list", "--share", shareName); err != nil {
+	if err := s.list(ctx); err != nil {
 		return err
 	}
-	return s.sameBytes(ctx, s.first, s.second)
+	return s.sameBytes(ctx, s.first, s.second, "the copy is complete")
 }
 
-// sameBytes waits until the two replicas have identical files.
-func (s *story) sameBytes(ctx context.Context, from, to string) error {
+// list shows where the share and its copy are.
+func (s *story) list(ctx context.Context) error {
+	if err := s.tarn(ctx, hidden, "replica", "list", "--share", shareName); err != nil {
+		return err
+	}
+	return s.tarn(ctx, withTable, "list")
+}
+
+// sameBytes waits until the two replicas have identical files. meaning is the claim that it prints.
+func (s *story) sameBytes(ctx context.Context, from, to, meaning string) error {
 	a, err := s.mountpoint(ctx, from)
 	if err != nil {
 		return err
@@ -103,7 +113,7 @@ func (s *story) sameBytes(ctx context.Context, from, to string) error {
 		return err
 	}
 	var entries int
-	err = s.until(ctx, "both trees are equal", func(context.Context) (bool, error) {
+	err = s.until(ctx, "both hosts have the same files", func(context.Context) (bool, error) {
 		diff, n, err := filetree.Difference(a, b)
 		if err != nil {
 			return false, err
@@ -117,15 +127,15 @@ func (s *story) sameBytes(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	return s.check(true, "%d entries are the same byte for byte on both replicas", entries)
+	return s.check(true, "%s (%d entries, compared byte for byte)", meaning, entries)
 }
 
 func (s *story) takeSnapshot(ctx context.Context) error {
-	s.title("A snapshot, available on both")
-	if err := s.tarn(ctx, "snapshot", "create", shareName, "noon", "--wait"); err != nil {
+	s.title("A snapshot is taken once, and both hosts have it.")
+	if err := s.tarn(ctx, typed, "snapshot", "create", shareName, "noon", "--wait"); err != nil {
 		return err
 	}
-	if err := s.tarn(ctx, "snapshot", "instance", "list", "--snapshot", "noon"); err != nil {
+	if err := s.tarn(ctx, hidden, "snapshot", "instance", "list", "--snapshot", "noon"); err != nil {
 		return err
 	}
 	return s.until(ctx, "both instances are available", func(ctx context.Context) (bool, error) {
@@ -142,7 +152,7 @@ func (s *story) takeSnapshot(ctx context.Context) error {
 		if available < 2 {
 			return false, fmt.Errorf("%d of 2", available)
 		}
-		if err := s.check(true, "the snapshot is available on both replicas"); err != nil {
+		if err := s.check(true, "the snapshot is available on both hosts"); err != nil {
 			return false, err
 		}
 		return true, s.sameGUID(ctx, list.GetSnapshotInstances())
@@ -161,16 +171,16 @@ func (s *story) sameGUID(ctx context.Context, instances []*tarnv1.SnapshotInstan
 		if err != nil {
 			return err
 		}
-		if err := s.tarn(ctx, "dev", "exec", s.nodeOf(r), "zfs", "get", "-Hp", "-o", "value", "guid", i.GetProviderLocation()); err != nil {
+		if err := s.tarn(ctx, hidden, "dev", "exec", s.nodeOf(r), "zfs", "get", "-Hp", "-o", "value", "guid", i.GetProviderLocation()); err != nil {
 			return err
 		}
 		guids[s.last] = true
 	}
-	return s.check(len(guids) == 1, "both pools say the same GUID")
+	return s.check(len(guids) == 1, "ZFS gives it the same GUID in both pools")
 }
 
 func (s *story) watchLag(ctx context.Context) error {
-	s.title("More writes: the lag rises between snapshots and falls with each increment")
+	s.title("A program keeps writing, and the copy follows seconds behind.")
 	dir, err := s.mountpoint(ctx, s.first)
 	if err != nil {
 		return err
@@ -183,15 +193,19 @@ func (s *story) watchLag(ctx context.Context) error {
 	if err := errors.Join(err, <-written); err != nil {
 		return err
 	}
-	if err := s.check(roseAndFell(samples), "lag rose and fell: %s", lagSeries(samples)); err != nil {
+	if err := s.tarn(ctx, withTable, "list"); err != nil {
 		return err
 	}
-	return s.sameBytes(ctx, s.first, s.second)
+	if err := s.check(roseAndFell(samples), "the lag rose and fell, and was at most %.1f s", slices.Max(samples).Seconds()); err != nil {
+		return err
+	}
+	return s.sameBytes(ctx, s.first, s.second, "the copy has all new files")
 }
 
 // sampleLag samples a replica's lag four times a second, or less often with Config.Pace. An unknown
 // lag is -1.
 func (s *story) sampleLag(ctx context.Context, id string, during time.Duration) ([]time.Duration, error) {
+	s.waitFor(fmt.Sprintf("watching the lag for %.0f s", during.Seconds()))
 	tick := time.Tick(s.cluster.Paced(250 * time.Millisecond))
 	end := time.After(during)
 	var out []time.Duration
@@ -207,6 +221,7 @@ func (s *story) sampleLag(ctx context.Context, id string, during time.Duration) 
 		out = append(out, lag)
 		select {
 		case <-end:
+			s.detail("   lag: %s", lagSeries(out))
 			return out, nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -243,24 +258,28 @@ func lagSeries(samples []time.Duration) string {
 }
 
 func (s *story) promote(ctx context.Context) error {
-	s.title("Planned promotion: zone 2 takes over, nothing is lost")
-	if err := s.tarn(ctx, "replica", "promote", shareName+"/"+nextZone, "--wait"); err != nil {
+	heir, err := s.hostOf(ctx, s.second)
+	if err != nil {
 		return err
 	}
-	if err := s.tarn(ctx, "replica", "list", "--share", shareName); err != nil {
+	s.title("The share switches over to its copy on %s, and loses nothing.", heir)
+	if err := s.tarn(ctx, typed, "promote", shareName, "--to", heir); err != nil {
 		return err
 	}
 	dir, err := s.mountpoint(ctx, s.second)
 	if err != nil {
 		return err
 	}
-	s.say("\n   writes go on in %s", dir)
+	s.detail("\n   writes go on in %s", dir)
 	for i := range 10 {
 		if err := s.files.Write(fmt.Sprintf("%s/after-promotion/%d", dir, i), 50_000); err != nil {
 			return err
 		}
 	}
-	if err := s.sameBytes(ctx, s.second, s.first); err != nil {
+	if err := s.sameBytes(ctx, s.second, s.first, "the old host is the copy now, and follows"); err != nil {
+		return err
+	}
+	if err := s.list(ctx); err != nil {
 		return err
 	}
 	return s.nfsAfterPromotion(ctx)

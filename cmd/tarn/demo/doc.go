@@ -1,7 +1,7 @@
 // Package demo demonstrates tarn on a cluster of real processes, and checks every step on real files.
 //
-// It runs commands as a user would type them and prints them with their real output. Its checks use
-// the API and the file system.
+// It runs commands as a user would type them and names the result of each chapter. The full output has
+// every command with all that it printed. Its checks use the API and the file system.
 //
 // It may import cmd/tarn/dev and the packages of an API client.
 //

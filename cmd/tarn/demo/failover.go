@@ -3,7 +3,6 @@ package demo
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -15,16 +14,15 @@ import (
 // failOver kills the active replica's host while the copy is behind, and forces a failover to zone 1.
 // It checks that the unreplicated writes are kept when the old host returns.
 func (s *story) failOver(ctx context.Context) error {
-	old, err := s.replica(ctx, s.second)
+	lost, err := s.hostOf(ctx, s.second)
 	if err != nil {
 		return err
 	}
-	next, err := s.replica(ctx, s.first)
+	heir, err := s.hostOf(ctx, s.first)
 	if err != nil {
 		return err
 	}
-	lost, heir := s.nodeOf(old), s.nodeOf(next)
-	s.title(fmt.Sprintf("kill -9 %s, the active's host, while the copy is behind: forced failover", lost))
+	s.title("The share's host dies with a file that the copy lacks. The copy takes over by force.")
 	dir, err := s.mountpoint(ctx, s.second)
 	if err != nil {
 		return err
@@ -32,23 +30,23 @@ func (s *story) failOver(ctx context.Context) error {
 	if err := s.writeUnreplicated(ctx, heir, dir); err != nil {
 		return err
 	}
-	if err := s.tarn(ctx, "dev", "kill", lost); err != nil {
+	if err := s.tarn(ctx, typed, "dev", "kill", lost); err != nil {
 		return err
 	}
 	before := time.Now()
-	if err := s.tarn(ctx, "dev", "start", heir); err != nil {
+	if err := s.tarn(ctx, typed, "dev", "start", heir); err != nil {
 		return err
 	}
 	if err := s.awaitReport(ctx, s.first, before); err != nil {
 		return err
 	}
 	killed := time.Now()
-	if err := s.tarn(ctx, "replica", "promote", shareName+"/"+firstZone, "--force", "--reason", lost+" burned down", "--wait"); err != nil {
+	if err := s.tarn(ctx, typed, "promote", shareName, "--to", heir, "--force", "--reason", lost+" has crashed"); err != nil {
 		return err
 	}
-	s.say("   %s after the kill; most of it is the wait for the lost host's lease", time.Since(killed).Round(10*time.Millisecond))
+	s.detail("   %s after the kill; most of it is the wait for the lost host's lease", time.Since(killed).Round(10*time.Millisecond))
 	entries, err := os.ReadDir(dir)
-	if err := s.check(err != nil || len(entries) == 0, "the lost host's dead-man has taken the data out of reach"); err != nil {
+	if err := s.check(err != nil || len(entries) == 0, "%s has taken its files out of reach, so there is only one writer", lost); err != nil {
 		return err
 	}
 	return s.rejoin(ctx, lost)
@@ -57,7 +55,7 @@ func (s *story) failOver(ctx context.Context) error {
 // writeUnreplicated kills the copy's host and then writes a file that exists only on the active
 // replica.
 func (s *story) writeUnreplicated(ctx context.Context, heir, dir string) error {
-	if err := s.tarn(ctx, "dev", "kill", heir); err != nil {
+	if err := s.tarn(ctx, typed, "dev", "kill", heir); err != nil {
 		return err
 	}
 	before, err := s.replica(ctx, s.second)
@@ -67,7 +65,8 @@ func (s *story) writeUnreplicated(ctx context.Context, heir, dir string) error {
 	if err := s.files.Write(filepath.Join(dir, "written-alone"), 200_000); err != nil {
 		return err
 	}
-	return s.until(ctx, "a snapshot has it", func(ctx context.Context) (bool, error) {
+	s.say("   the demo writes a file on %s, while the copy's host is down", s.nodeOf(before))
+	return s.until(ctx, "a snapshot has the file", func(ctx context.Context) (bool, error) {
 		now, err := s.replica(ctx, s.second)
 		return now.GetObserved().GetHeadGuid() != before.GetObserved().GetHeadGuid(), err
 	})
@@ -76,7 +75,7 @@ func (s *story) writeUnreplicated(ctx context.Context, heir, dir string) error {
 // awaitReport waits until a replica's host has reported on it after since. The host's state is not
 // enough, because a dead host is listed as up for a while.
 func (s *story) awaitReport(ctx context.Context, replica string, since time.Time) error {
-	return s.until(ctx, "its host is heard of", func(ctx context.Context) (bool, error) {
+	return s.until(ctx, "the copy's host reports", func(ctx context.Context) (bool, error) {
 		r, err := s.replica(ctx, replica)
 		return r.GetObserved().GetReportedAt().AsTime().After(since), err
 	})
@@ -90,14 +89,14 @@ func (s *story) rejoin(ctx context.Context, lost string) error {
 		return err
 	}
 	_, err = os.Stat(filepath.Join(dir, "written-alone"))
-	if err := s.check(errors.Is(err, os.ErrNotExist), "what the lost host had alone is not on the new active"); err != nil {
+	if err := s.check(errors.Is(err, os.ErrNotExist), "the share goes on without the file that only %s had", lost); err != nil {
 		return err
 	}
 	if err := s.files.Write(filepath.Join(dir, "new-times"), 100_000); err != nil {
 		return err
 	}
-	s.say("\n   %s comes back: its data have diverged", lost)
-	if err := s.tarn(ctx, "dev", "start", lost); err != nil {
+	s.title("The dead host returns as the copy. It keeps that file aside until you purge it.")
+	if err := s.tarn(ctx, typed, "dev", "start", lost); err != nil {
 		return err
 	}
 	var aside *tarnv1.DivergentCopy
@@ -111,14 +110,14 @@ func (s *story) rejoin(ctx context.Context, lost string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.sameBytes(ctx, s.first, s.second); err != nil {
+	if err := s.sameBytes(ctx, s.first, s.second, lost+" follows the share again"); err != nil {
 		return err
 	}
-	if err := s.check(true, "what it had alone is kept aside: %s", aside.GetDataset()); err != nil {
+	if err := s.check(true, "what only it had is kept as a divergent copy"); err != nil {
 		return err
 	}
 	if s.cluster.Engine() != "" {
-		err := s.tarn(ctx, "dev", "exec", lost, "zfs", "list", "-r", "-t", "all", "-o", "name,used,refer,origin", aside.GetDataset())
+		err := s.tarn(ctx, hidden, "dev", "exec", lost, "zfs", "list", "-r", "-t", "all", "-o", "name,used,refer,origin", aside.GetDataset())
 		if err != nil {
 			return err
 		}
@@ -129,17 +128,15 @@ func (s *story) rejoin(ctx context.Context, lost string) error {
 // purge shows the divergent copy and deletes it.
 func (s *story) purge(ctx context.Context, aside *tarnv1.DivergentCopy) error {
 	guid := strconv.FormatUint(aside.GetGuid(), 10)
-	for _, args := range [][]string{
-		{"replica", "divergent", "show", guid},
-		{"replica", "divergent", "purge", guid, "--reason", "seen in the demo", "--yes", "--wait"},
-	} {
-		if err := s.tarn(ctx, args...); err != nil {
-			return err
-		}
+	if err := s.tarn(ctx, hidden, "replica", "divergent", "show", guid); err != nil {
+		return err
+	}
+	if err := s.tarn(ctx, typed, "replica", "divergent", "purge", shareName, "--reason", "not needed", "--yes", "--wait"); err != nil {
+		return err
 	}
 	r, err := s.replica(ctx, s.second)
 	if err != nil {
 		return err
 	}
-	return s.check(len(r.GetDivergentCopies()) == 0, "nothing of it is left, by an operator's order")
+	return s.check(len(r.GetDivergentCopies()) == 0, "the divergent copy is gone")
 }

@@ -18,19 +18,19 @@ import (
 )
 
 func (s *story) loseLeader(ctx context.Context) error {
-	s.title("kill -9 the Raft leader: everything goes on")
+	s.title("The leader of the control plane dies, and work goes on.")
 	leader, err := s.leader(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.tarn(ctx, "dev", "kill", leader); err != nil {
+	if err := s.tarn(ctx, typed, "dev", "kill", leader); err != nil {
 		return err
 	}
 	start := time.Now()
-	if err := s.tarn(ctx, "snapshot", "create", shareName, "leaderless", "--wait"); err != nil {
+	if err := s.tarn(ctx, typed, "snapshot", "create", shareName, "leaderless", "--wait"); err != nil {
 		return err
 	}
-	s.say("   %s after the kill", time.Since(start).Round(10*time.Millisecond))
+	s.detail("   %s after the kill", time.Since(start).Round(10*time.Millisecond))
 	next, err := s.leader(ctx)
 	if err != nil {
 		return err
@@ -45,13 +45,13 @@ func (s *story) loseLeader(ctx context.Context) error {
 	if err := s.files.Write(dir+"/while-a-node-is-down", 100_000); err != nil {
 		return err
 	}
-	if err := s.sameBytes(ctx, s.second, s.first); err != nil {
+	if err := s.sameBytes(ctx, s.second, s.first, "new writes still reach the copy"); err != nil {
 		return err
 	}
-	if err := s.tarn(ctx, "dev", "start", leader); err != nil {
+	if err := s.tarn(ctx, typed, "dev", "start", leader); err != nil {
 		return err
 	}
-	return s.tarn(ctx, "operator", "raft", "list")
+	return s.tarn(ctx, hidden, "operator", "raft", "list")
 }
 
 // leader waits for a Raft leader and returns its name.
@@ -72,13 +72,12 @@ func (s *story) leader(ctx context.Context) (name string, err error) {
 }
 
 func (s *story) loseAgent(ctx context.Context) error {
-	replica, err := s.replica(ctx, s.first)
+	node, err := s.hostOf(ctx, s.first)
 	if err != nil {
 		return err
 	}
-	node := s.nodeOf(replica)
-	s.title(fmt.Sprintf("kill -9 %s, which holds the copy: its lag rises; restarted, it catches up by increment", node))
-	if err := s.tarn(ctx, "dev", "kill", node); err != nil {
+	s.title("The host of the copy dies. When it is back, it fetches only what it has missed.")
+	if err := s.tarn(ctx, typed, "dev", "kill", node); err != nil {
 		return err
 	}
 	dir, err := s.mountpoint(ctx, s.second)
@@ -93,14 +92,14 @@ func (s *story) loseAgent(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	grew := samples[len(samples)-1] > samples[0]+time.Second
-	if err := s.check(grew, "lag of the dead copy rises: %s", lagSeries(samples)); err != nil {
+	from, to := samples[0], samples[len(samples)-1]
+	if err := s.check(to > from+time.Second, "the copy's lag rose from %.1f s to %.1f s", from.Seconds(), to.Seconds()); err != nil {
 		return err
 	}
-	if err := s.tarn(ctx, "dev", "start", node); err != nil {
+	if err := s.tarn(ctx, typed, "dev", "start", node); err != nil {
 		return err
 	}
-	if err := s.sameBytes(ctx, s.second, s.first); err != nil {
+	if err := s.sameBytes(ctx, s.second, s.first, "the copy has caught up"); err != nil {
 		return err
 	}
 	return s.caughtUpByIncrement(ctx, node, before)
@@ -128,7 +127,7 @@ func (s *story) caughtUpByIncrement(ctx context.Context, node string, whole int6
 	if err != nil {
 		return err
 	}
-	return s.tarn(ctx, "replica", "list", "--share", shareName)
+	return s.tarn(ctx, hidden, "replica", "list", "--share", shareName)
 }
 
 // metrics fetches a node's /metrics page.
@@ -169,7 +168,10 @@ func sumOf(page, name, label string) (sum float64) {
 
 // scrape checks that every process serves /metrics, and saves the pages if Config.Scrape is set.
 func (s *story) scrape(ctx context.Context) error {
-	s.title("Metrics of every process")
+	s.title("Every process has metrics. This command prints a configuration for Prometheus.")
+	if err := s.tarn(ctx, typed, "prometheus"); err != nil {
+		return err
+	}
 	if s.cfg.Scrape != "" {
 		if err := os.MkdirAll(s.cfg.Scrape, 0o755); err != nil {
 			return fmt.Errorf("make scrape directory: %w", err)
@@ -195,7 +197,7 @@ func (s *story) scrape(ctx context.Context) error {
 }
 
 func (s *story) deleteAll(ctx context.Context) error {
-	s.title("Delete")
+	s.title("The share is deleted: first its snapshots and its copy, then itself and its type.")
 	var dirs []string
 	for _, id := range []string{s.first, s.second} {
 		dir, err := s.mountpoint(ctx, id)
@@ -204,26 +206,26 @@ func (s *story) deleteAll(ctx context.Context) error {
 		}
 		dirs = append(dirs, dir)
 	}
-	for _, args := range [][]string{
+	err := s.tarnEach(ctx, typed, [][]string{
 		{"snapshot", "delete", "noon", "leaderless", "--wait"},
 		{"replica", "delete", shareName + "/" + nextZone, "--wait"},
 		{"share", "delete", shareName, "--wait"},
 		{"share-type", "delete", typeName},
-	} {
-		if err := s.tarn(ctx, args...); err != nil {
-			return err
-		}
+	})
+	if err != nil {
+		return err
 	}
-	_, err := s.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: s.share})
-	if err := s.check(connect.CodeOf(err) == connect.CodeNotFound, "the share is gone"); err != nil {
+	_, err = s.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: s.share})
+	if err := s.checkDetail(connect.CodeOf(err) == connect.CodeNotFound, "the share is gone"); err != nil {
 		return err
 	}
 	for _, dir := range dirs {
 		// An empty mountpoint may remain.
 		entries, err := os.ReadDir(dir)
-		if err := s.check(errors.Is(err, os.ErrNotExist) || err == nil && len(entries) == 0, "%s is gone", dir); err != nil {
+		if err := s.checkDetail(errors.Is(err, os.ErrNotExist) || err == nil && len(entries) == 0, "%s is gone", dir); err != nil {
 			return err
 		}
 	}
+	s.say("   ok: the share is gone, and so are its files on both hosts")
 	return nil
 }

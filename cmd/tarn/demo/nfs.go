@@ -62,13 +62,16 @@ func (s *story) useNFS(ctx context.Context) error {
 		return err
 	}
 	if s.nfs = findNFS(); s.nfs == nil {
-		s.say("\n   shares are served over NFS; with nfs-cp and nfs-cat (Debian package libnfs-utils) this demo would use them")
+		s.say("\n(The chapter on NFS is left out: it needs nfs-cp and nfs-cat, of Debian's libnfs-utils.)")
 		return nil
 	}
 	if s.cluster.Engine() == dev.ZFSFuse {
 		s.nfs.before = shiftedClock()
 	}
-	s.title("The same share over NFS, with a client of its own")
+	s.title("Clients use the share over NFS. This command tells them how to mount it.")
+	if err := s.tarn(ctx, typed, "share", "show", shareName); err != nil {
+		return err
+	}
 	file, err := s.nfsWrites(ctx, s.first)
 	if err != nil {
 		return err
@@ -91,7 +94,7 @@ func (s *story) nfsAfterPromotion(ctx context.Context) error {
 	if err := s.nfsReads(ctx, s.first, file); err != nil {
 		return err
 	}
-	return s.nfsRefused(ctx, s.first, "the old active is read-only")
+	return s.nfsRefused(ctx, s.first, "the old host is read-only now")
 }
 
 // nfsURL returns the libnfs URL of a file in a replica.
@@ -116,15 +119,14 @@ func nfsContent(file string) []byte {
 	return []byte(strings.Repeat(file+" was written over NFS\n", 60))
 }
 
-// nfsCopy returns a command that copies a file of known content to a replica, and the words to print
-// for it.
-func (s *story) nfsCopy(ctx context.Context, replica, file string) (cmd *exec.Cmd, words []string, err error) {
+// nfsCopy returns a command that copies a file of known content to a replica.
+func (s *story) nfsCopy(ctx context.Context, replica, file string) (call, error) {
 	local := filepath.Join(s.cfg.Dir, file)
 	if err := os.WriteFile(local, nfsContent(file), 0o600); err != nil {
-		return nil, nil, err
+		return call{}, err
 	}
 	to, err := s.nfsURL(ctx, replica, file)
-	return s.nfs.command(ctx, s.nfs.cp, local, to), []string{"nfs-cp", local, to}, err
+	return call{cmd: s.nfs.command(ctx, s.nfs.cp, local, to), words: []string{"nfs-cp", local, to}}, err
 }
 
 // nfsWrites retries a write over NFS until the export allows it, and returns the file's name. Each
@@ -134,14 +136,14 @@ func (s *story) nfsWrites(ctx context.Context, replica string) (file string, err
 	err = s.until(ctx, "a client may write", func(ctx context.Context) (bool, error) {
 		s.nfs.files++
 		file = fmt.Sprintf("over-nfs-%d", s.nfs.files)
-		cmd, words, err := s.nfsCopy(ctx, replica, file)
+		write, err := s.nfsCopy(ctx, replica, file)
 		if err != nil {
 			return false, err
 		}
-		if out, err := cmd.CombinedOutput(); err != nil {
+		if out, err := write.cmd.CombinedOutput(); err != nil {
 			return false, fmt.Errorf("%w: %s", err, out)
 		}
-		s.say("\n$ %s", strings.Join(words, " "))
+		s.detail("\n$ %s\n   %s after the first try", write.line(), time.Since(begun).Round(time.Millisecond))
 		return true, nil
 	})
 	if err != nil {
@@ -155,7 +157,7 @@ func (s *story) nfsWrites(ctx context.Context, replica string) (file string, err
 	if err != nil {
 		return "", err
 	}
-	return file, s.check(bytes.Equal(got, nfsContent(file)), "written over NFS, and the bytes are there, %s after the first try", time.Since(begun).Round(time.Millisecond))
+	return file, s.check(bytes.Equal(got, nfsContent(file)), "a real NFS client has written a file into the share")
 }
 
 func (s *story) nfsReads(ctx context.Context, replica, file string) error {
@@ -163,7 +165,7 @@ func (s *story) nfsReads(ctx context.Context, replica, file string) error {
 	if err != nil {
 		return err
 	}
-	s.say("\n$ nfs-cat %s", from)
+	s.detail("\n$ nfs-cat '%s'", from)
 	err = s.until(ctx, "the copy shows "+file+" over NFS", func(ctx context.Context) (bool, error) {
 		out, err := s.nfs.command(ctx, s.nfs.cat, from).Output()
 		if err == nil && !bytes.Equal(out, nfsContent(file)) {
@@ -174,15 +176,15 @@ func (s *story) nfsReads(ctx context.Context, replica, file string) error {
 	if err != nil {
 		return err
 	}
-	return s.check(true, "read over NFS from the copy: the same %d bytes", len(nfsContent(file)))
+	return s.check(true, "it has read the same %d bytes from the copy", len(nfsContent(file)))
 }
 
 func (s *story) nfsRefused(ctx context.Context, replica, why string) error {
-	cmd, words, err := s.nfsCopy(ctx, replica, "refused")
+	write, err := s.nfsCopy(ctx, replica, "refused")
 	if err != nil {
 		return err
 	}
-	err = s.show(cmd, words...)
+	err = s.run(hidden, write)
 	refused := err != nil && (strings.Contains(s.last, "ERR_ROFS") || strings.Contains(s.last, "ERR_ACC"))
 	return s.check(refused, "%s: a write over NFS is refused", why)
 }

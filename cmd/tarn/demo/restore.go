@@ -1,18 +1,19 @@
 package demo
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"tarn/cmd/tarn/filetree"
 )
 
 func (s *story) goBack(ctx context.Context) error {
-	s.title("A directory is deleted on both replicas, and comes back from the history")
+	s.title("Someone in the share deletes a directory, and gets it back from the history.")
 	dir, err := s.mountpoint(ctx, s.first)
 	if err != nil {
 		return err
@@ -21,40 +22,43 @@ func (s *story) goBack(ctx context.Context) error {
 	if err := errors.Join(s.files.Write(reports+"/january", 80_000), s.files.Write(reports+"/february", 80_000)); err != nil {
 		return err
 	}
-	if err := s.sameBytes(ctx, s.first, s.second); err != nil {
+	if err := s.sameBytes(ctx, s.first, s.second, "both hosts have the new directory reports"); err != nil {
 		return err
 	}
 	kept := filepath.Join(s.cfg.Dir, "reports")
 	if err := os.CopyFS(kept, os.DirFS(reports)); err != nil {
 		return err
 	}
-	if err := s.run(ctx, "rm", "-r", reports); err != nil {
+	remove := call{cmd: exec.CommandContext(ctx, "rm", "-r", "reports"), words: []string{"rm", "-r", "reports"}}
+	if err := s.runInShare(ctx, typed, remove); err != nil {
 		return err
 	}
-	if err := s.sameBytes(ctx, s.first, s.second); err != nil {
+	if err := s.sameBytes(ctx, s.first, s.second, "it is gone from the copy, too"); err != nil {
 		return err
 	}
-	if err := cmp.Or(s.file(ctx, "history", ""), s.file(ctx, "restore", "reports")); err != nil {
+	if err := s.runInShare(ctx, withTable, s.tarnCall(ctx, "file", "history", ".")); err != nil {
+		return err
+	}
+	if err := s.runInShare(ctx, typed, s.tarnCall(ctx, "file", "restore", "reports")); err != nil {
 		return err
 	}
 	diff, _, err := filetree.Difference(kept, reports)
-	return errors.Join(err, os.RemoveAll(kept), s.check(len(diff) == 0, "both files are back"), s.sameBytes(ctx, s.first, s.second))
+	if err := errors.Join(err, os.RemoveAll(kept)); err != nil {
+		return err
+	}
+	if err := s.check(len(diff) == 0, "its files are back as they were"); err != nil {
+		return fmt.Errorf("%w: %s", err, strings.Join(diff, ", "))
+	}
+	return s.sameBytes(ctx, s.first, s.second, "the copy has them again")
 }
 
-// file runs a verb of `tarn file` for a path in the first replica. A host with real pools has mounts of its own.
-func (s *story) file(ctx context.Context, verb, path string) error {
+// runInShare runs a command in the directory of the first replica. A host with real pools has mounts of its own.
+func (s *story) runInShare(ctx context.Context, v view, c call) error {
 	r, err := s.replica(ctx, s.first)
 	if err != nil {
 		return err
 	}
-	args := []string{"file", verb, filepath.Join(r.GetObserved().GetMountpoint(), path)}
-	if s.cluster.Engine() != "" {
-		args = append([]string{"dev", "exec", s.nodeOf(r), s.cfg.Binary}, args...)
-	}
-	return s.tarn(ctx, args...)
-}
-
-// run prints and runs a local program.
-func (s *story) run(ctx context.Context, words ...string) error {
-	return s.show(exec.CommandContext(ctx, words[0], words[1:]...), words...)
+	c.host, c.cmd.Dir = s.nodeOf(r), r.GetObserved().GetMountpoint()
+	s.detail("\n   on %s, in %s:", c.host, c.cmd.Dir)
+	return s.run(v, c)
 }

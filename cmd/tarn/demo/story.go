@@ -1,15 +1,14 @@
 package demo
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"tarn/cmd/tarn/dev"
@@ -30,6 +29,12 @@ type Config struct {
 	Storage string
 	// Pace multiplies all intervals and timeouts, for slow machines. 0 means 1.
 	Pace int
+	// Full prints every command with all its output, and every check.
+	Full bool
+	// Terminal says that Out is one, so that long waits can show their progress.
+	Terminal bool
+	// Program is the word with which the user has started tarn. The advice at the end repeats it.
+	Program string
 }
 
 // patience is the timeout of each wait, before Config.Pace is applied.
@@ -37,6 +42,7 @@ const patience = 30 * time.Second
 
 // story holds the state of one run of the demo.
 type story struct {
+	narrator
 	cfg     Config
 	cluster *dev.Cluster
 	api     *client.Client
@@ -48,12 +54,19 @@ type story struct {
 	share, first, second string
 	files                *filetree.Tree
 	nfs                  *nfsClient // nil if the demo does not use NFS
-	last                 string     // output of the last command shown
+	last                 string     // output of the last command
 }
 
 // Run runs the whole demo. It stops at the first check that fails.
 func Run(ctx context.Context, cfg Config) error {
-	s := &story{cfg: cfg, begun: time.Now()}
+	s := &story{narrator: narrator{out: cfg.Out, full: cfg.Full}, cfg: cfg, begun: time.Now()}
+	if cfg.Terminal {
+		showing, stop := context.WithCancel(context.WithoutCancel(ctx))
+		var progress sync.WaitGroup
+		progress.Go(func() { s.showProgress(showing) })
+		defer progress.Wait()
+		defer stop()
+	}
 	err := s.open(ctx)
 	if err == nil {
 		err = s.tell(ctx)
@@ -65,7 +78,8 @@ func Run(ctx context.Context, cfg Config) error {
 }
 
 func (s *story) open(ctx context.Context) error {
-	s.title("A cluster of separate processes: 3 control-plane nodes, 4 agents in 2 zones")
+	s.title("A cluster starts on this machine: 3 control-plane nodes, and 4 storage hosts in 2 zones.")
+	s.waitFor("starting the processes")
 	cluster, err := dev.Create(s.cfg.Dir, s.cfg.Binary, dev.Options{Servers: 3, Agents: 4, Zones: 2, Storage: s.cfg.Storage, Pace: s.cfg.Pace})
 	if err != nil {
 		return err
@@ -86,7 +100,7 @@ func (s *story) open(ctx context.Context) error {
 func (s *story) tell(ctx context.Context) error {
 	for _, chapter := range []func(context.Context) error{
 		s.lookAround, s.createShare, s.writeFiles, s.addReplica, s.goBack, s.takeSnapshot, s.useNFS, s.watchLag,
-		s.promote, s.loseLeader, s.loseAgent, s.failOver, s.scrape, s.deleteAll,
+		s.promote, s.loseLeader, s.loseAgent, s.failOver, s.scrape, s.deleteAll, s.stop,
 	} {
 		if err := chapter(ctx); err != nil {
 			return err
@@ -95,44 +109,22 @@ func (s *story) tell(ctx context.Context) error {
 	return nil
 }
 
-// close stops the cluster and, after a successful run, removes its data. With Config.Keep it prints
-// how to use the cluster instead.
-func (s *story) close(ctx context.Context, failed bool) error {
-	if s.api != nil {
-		s.api.Close()
-	}
-	if s.cluster == nil {
-		return nil
-	}
+// stop ends the cluster and checks that nothing of it runs, unless Config.Keep is set.
+func (s *story) stop(ctx context.Context) error {
 	if s.cfg.Keep {
-		s.say("the cluster goes on running: export TARN_CONFIG=%s; tarn ui opens its web pages; tarn dev down ends it", s.cluster.ClientConfig())
 		return nil
 	}
-	s.title("Stop everything and clean up")
-	if err := s.cluster.TerminateAll(ctx); err != nil {
+	s.title("The cluster stops.")
+	if err := s.tarn(ctx, typed, "dev", "down"); err != nil {
 		return err
 	}
-	if failed {
-		s.say("state and logs are kept in %s", s.cfg.Dir)
-		return nil
-	}
-	if err := s.noneLeft(ctx); err != nil {
-		return err
-	}
-	if err := s.cluster.Remove(); err != nil {
-		return err
-	}
-	s.say("\nAll %d checks held, in %s.", s.checks, time.Since(s.begun).Round(100*time.Millisecond))
-	return nil
-}
-
-func (s *story) noneLeft(ctx context.Context) error {
 	for _, n := range append(s.cluster.Nodes(), s.cluster.Storages()...) {
 		state, pid := s.cluster.State(n.Name)
-		if err := s.check(state == "down", "%s has ended", n.Name); err != nil {
+		if err := s.checkDetail(state == "down", "%s has ended", n.Name); err != nil {
 			return fmt.Errorf("%w: pid %d is %s", err, pid, state)
 		}
 	}
+	s.say("   ok: all its processes have ended")
 	if s.cluster.Engine() == "" {
 		return nil
 	}
@@ -143,7 +135,60 @@ func (s *story) noneLeft(ctx context.Context) error {
 	return s.check(len(left) == 0, "no pool is left")
 }
 
+// close stops the remaining processes and, after a successful run, removes the cluster's data. With
+// Config.Keep it prints how to use the cluster instead.
+func (s *story) close(ctx context.Context, failed bool) error {
+	if s.api != nil {
+		s.api.Close()
+	}
+	if s.cluster == nil {
+		return nil
+	}
+	if s.cfg.Keep {
+		if !failed {
+			s.sumUp()
+		}
+		s.adviseOnKept()
+		return nil
+	}
+	s.waitFor("cleaning up")
+	if err := s.cluster.TerminateAll(ctx); err != nil {
+		return err
+	}
+	if failed {
+		s.say("state and logs are kept in %s", s.cfg.Dir)
+		return nil
+	}
+	if err := s.cluster.Remove(); err != nil {
+		return err
+	}
+	s.sumUp()
+	s.adviseToKeep()
+	return nil
+}
+
+func (s *story) sumUp() {
+	s.say("\nAll %d checks held, in %s.", s.checks, time.Since(s.begun).Round(100*time.Millisecond))
+	s.print("To see each check, and all output of every command: make demo FULL=1, or tarn demo --full\n", "")
+}
+
+func (s *story) adviseToKeep() {
+	s.say("\nTo keep a cluster and open its web pages:")
+	s.say("  %s demo --keep    # or: make demo KEEP=1", s.cfg.Program)
+	s.say("  export TARN_CONFIG=...    # copy this line from the end of its output")
+	s.say("  %s ui             # prints a link to the pages", s.cfg.Program)
+}
+
+func (s *story) adviseOnKept() {
+	s.say("\nThe cluster is still running. docs/start/laptop.md shows how to create a share in it.")
+	s.say("  export TARN_CONFIG=%s", s.cluster.ClientConfig())
+	s.say("  %s ui          # prints a link to its web pages", s.cfg.Program)
+	s.say("  %s dev down    # stops it, and keeps its directory", s.cfg.Program)
+}
+
+// explain prints the failed chapter in full, the error, and the end of each log.
 func (s *story) explain(err error) {
+	s.repeatInFull()
 	s.say("\nFAILED in chapter %d: %v", s.chapter, err)
 	if s.cluster == nil {
 		return
@@ -153,43 +198,27 @@ func (s *story) explain(err error) {
 	}
 }
 
-func (s *story) say(format string, args ...any) { fmt.Fprintf(s.cfg.Out, format+"\n", args...) }
-
-func (s *story) title(text string) {
+func (s *story) title(format string, args ...any) {
 	s.chapter++
-	s.say("\n== %d. %s  [%.1f s]", s.chapter, text, time.Since(s.begun).Seconds())
+	s.begin(s.chapter, fmt.Sprintf(format, args...), time.Since(s.begun))
 }
 
 // check prints and counts a check that passed, and returns an error for one that failed.
 func (s *story) check(ok bool, format string, args ...any) error {
-	claim := fmt.Sprintf(format, args...)
+	return s.judge(s.say, ok, fmt.Sprintf(format, args...))
+}
+
+// checkDetail is a check that only the full output lists.
+func (s *story) checkDetail(ok bool, format string, args ...any) error {
+	return s.judge(s.detail, ok, fmt.Sprintf(format, args...))
+}
+
+func (s *story) judge(report func(string, ...any), ok bool, claim string) error {
 	if !ok {
 		return fmt.Errorf("check does not hold: %s", claim)
 	}
 	s.checks++
-	s.say("   ok: %s", claim)
-	return nil
-}
-
-// tarn runs a tarn command against the cluster and prints it with its output.
-func (s *story) tarn(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, s.cfg.Binary, args...)
-	cmd.Env = append(os.Environ(), "TARN_CONFIG="+s.cluster.ClientConfig(), "TARN_DEV=", "TARN_PROJECT=")
-	return s.show(cmd, append([]string{"tarn"}, args...)...)
-}
-
-// show prints words as a command line, runs cmd, and prints its output.
-func (s *story) show(cmd *exec.Cmd, words ...string) error {
-	line := strings.Join(words, " ")
-	s.say("\n$ %s", line)
-	var both bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &both, &both
-	err := cmd.Run()
-	s.last = strings.TrimRight(both.String(), "\n")
-	s.say("%s", s.last)
-	if err != nil {
-		return fmt.Errorf("%s: %w", line, err)
-	}
+	report("   ok: %s", claim)
 	return nil
 }
 
@@ -197,6 +226,7 @@ func (s *story) show(cmd *exec.Cmd, words ...string) error {
 func (s *story) until(ctx context.Context, goal string, cond func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Paced(patience))
 	defer cancel()
+	s.waitFor("waiting until " + goal)
 	var last error // error of the last attempt that the timeout did not interrupt
 	for {
 		ok, err := cond(ctx)
@@ -219,10 +249,10 @@ func (s *story) replica(ctx context.Context, id string) (*tarnv1.Replica, error)
 // mountpoint waits until the replica is mounted, and returns the path under which this process can
 // reach it.
 func (s *story) mountpoint(ctx context.Context, id string) (dir string, err error) {
-	err = s.until(ctx, "replica "+id+" is mounted", func(ctx context.Context) (bool, error) {
+	err = s.until(ctx, "the replica is mounted", func(ctx context.Context) (bool, error) {
 		r, err := s.replica(ctx, id)
 		if err != nil || r.GetObserved().GetMountpoint() == "" {
-			return false, err
+			return false, errors.Join(fmt.Errorf("replica %s has no known mountpoint", id), err)
 		}
 		dir, err = s.cluster.See(s.nodeOf(r), r.GetObserved().GetMountpoint())
 		return err == nil, err
@@ -234,6 +264,12 @@ func (s *story) mountpoint(ctx context.Context, id string) (dir string, err erro
 func (s *story) nodeOf(r *tarnv1.Replica) string {
 	name, _, _ := strings.Cut(r.GetHost(), "@")
 	return name
+}
+
+// hostOf returns the name of the node that holds the replica with this id.
+func (s *story) hostOf(ctx context.Context, id string) (string, error) {
+	r, err := s.replica(ctx, id)
+	return s.nodeOf(r), err
 }
 
 // DefaultDir creates a temporary state directory for one run.

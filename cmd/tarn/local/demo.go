@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/demo"
 )
 
@@ -12,6 +13,7 @@ import (
 type DemoCmd struct {
 	State   string `help:"Empty directory for the cluster's state. Defaults to a temporary directory." type:"path" placeholder:"DIR"`
 	Keep    bool   `help:"Leave the cluster running at the end."`
+	Full    bool   `help:"Print every command with all its output, and every check."`
 	Storage string `help:"Storage engine of the hosts: dir, or zfs for real pools (needs root)." enum:"dir,zfs" default:"dir"`
 	Pace    int    `help:"Multiply all intervals and timeouts by this factor, up to 20, for slow machines." default:"1"`
 	Scrape  string `help:"Save the /metrics page of every process in this directory." type:"path" placeholder:"DIR"`
@@ -28,5 +30,8 @@ func (c *DemoCmd) Run(ctx context.Context, a *App) error {
 			return err
 		}
 	}
-	return demo.Run(ctx, demo.Config{Binary: binary, Dir: c.State, Out: a.Stdout, Keep: c.Keep, Scrape: c.Scrape, Storage: c.Storage, Pace: c.Pace})
+	return demo.Run(ctx, demo.Config{
+		Binary: binary, Program: os.Args[0], Dir: c.State, Out: a.Stdout, Terminal: command.IsTerminal(a.Stdout),
+		Full: c.Full, Keep: c.Keep, Scrape: c.Scrape, Storage: c.Storage, Pace: c.Pace,
+	})
 }
