@@ -27,13 +27,15 @@ import (
 type DoctorCmd struct {
 	// patience is how long a problem with a control-plane node or an address is examined again before it is reported.
 	patience time.Duration
+	// brief replaces the findings that are fine by their number.
+	brief bool
 }
 
 // Run checks the clock, this machine's daemons and their connections to the control plane, and prints
 // the findings.
 func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 	if !install.Exists(install.NodeFile) && !install.Exists(install.AgentFile) {
-		return command.Fail(command.ExitNotFound, "this machine is not set up: %s has no configuration", install.ConfigDir).Next("`tarn setup --pool POOL --dry-run` checks it")
+		return errNotSetUp(command.ExitNotFound)
 	}
 	if err := needRoot(); err != nil {
 		return err
@@ -54,7 +56,17 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 		own, _ := conf.Load(install.AgentFile) // a witness has none
 		found = slices.Concat(found, install.CheckBackups(ctx), install.CheckIntegrity(ctx, own.Defaults()))
 	}
+	if c.brief && a.Output == "table" {
+		found = summarized(found)
+	}
 	return a.printFindings(found)
+}
+
+// summarized returns the findings that need attention, after one that counts the others.
+func summarized(all []install.Finding) []install.Finding {
+	rest := slices.DeleteFunc(slices.Clone(all), func(f install.Finding) bool { return f.Level == install.OK })
+	passed := install.Fine("checks", "%d have passed; `tarn doctor` lists them", len(all)-len(rest))
+	return slices.Insert(rest, 0, passed)
 }
 
 // hasNodeProblem reports whether a finding may end when all nodes have caught up with the leader. Until then, a node
@@ -76,6 +88,11 @@ func examine(ctx context.Context) []install.Finding {
 		e.add(cause)
 	}
 	return e.found
+}
+
+func errNotSetUp(code int) error {
+	return command.Fail(code, "this machine is not set up: %s has no configuration", install.ConfigDir).
+		Next("`tarn setup --pool POOL --dry-run` checks it")
 }
 
 func needRoot() error {

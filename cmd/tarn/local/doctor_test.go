@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"connectrpc.com/connect"
+
+	"tarn/cmd/tarn/install"
 )
 
 func TestDoctorSaysThatASilentNodeIsNotOff(t *testing.T) {
@@ -15,5 +17,13 @@ func TestDoctorSaysThatASilentNodeIsNotOff(t *testing.T) {
 	}
 	if refused := unanswered("s1:7400", connect.NewWireError(connect.CodePermissionDenied, errors.New("revoked"))); strings.Contains(refused.Fix, "MTU") {
 		t.Errorf("with a refusal: %+v", refused)
+	}
+}
+
+func TestSetupEndsWithOnlyTheFindingsThatNeedAttention(t *testing.T) {
+	wrong := install.Wrong("nfs", "start it", "it does not run")
+	got := summarized([]install.Finding{install.Fine("pool", "tank"), wrong, install.Fine("clock", "set")})
+	if len(got) != 2 || !strings.HasPrefix(got[0].Text, "2 have passed") || got[1] != wrong {
+		t.Errorf("%+v", got)
 	}
 }

@@ -3,7 +3,6 @@ package local
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -13,8 +12,6 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
-	"tarn/controlplane/identity"
-	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -42,7 +39,7 @@ type SetupCmd struct {
 	Zone          string   `help:"Availability zone of this server. Defaults to its name."`
 	Domain        string   `help:"Replication domain of the new pools; all replicas of a share are in one. Defaults to that of the first pool of this server, or to main."`
 	NFS           string   `name:"nfs" help:"NFS server: kernel, ganesha or none. Defaults to the installed one." enum:"kernel,ganesha,none," default:""`
-	Cluster       string   `help:"Name of a new cluster." default:"tarn"`
+	Cluster       string   `help:"Name of a new cluster. Defaults to tarn."`
 	Interface     string   `xor:"mode" help:"On a server that is already set up: allow service addresses on this network interface." placeholder:"NAME"`
 	Tag           []string `help:"With --interface: the name of an address pool, or a subnet's tag; repeatable."`
 	ShareNetworks bool     `help:"With --interface: also allow share servers, on any VLAN."`
@@ -50,7 +47,8 @@ type SetupCmd struct {
 	DryRun        bool     `help:"Check the machine and print the steps, and change nothing."`
 }
 
-// step is one change to this machine: its description, and the function that makes it.
+// step is one change to this machine: its description, and the function that makes it. Only a dry run prints more
+// than the first line.
 type step struct {
 	text string
 	do   func(context.Context) error
@@ -72,59 +70,52 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 	switch {
 	case c.Leave:
 		return c.leave(ctx, a)
-	case c.Reclaim+c.Was != "":
+	case c.Reclaim != "":
 		return c.reclaim(ctx, a)
-	case c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks:
+	case c.Interface != "":
 		return c.addInterface(ctx, a)
 	case !install.IsSetUp():
 		return c.install(ctx, a, invitation)
+	}
+	return c.change(ctx, a, invitation)
+}
+
+// change carries the command out on a machine that is set up.
+func (c *SetupCmd) change(ctx context.Context, a *App, invitation install.Invitation) error {
+	d, err := readDaemons()
+	if err != nil {
+		return err
+	}
+	if err := c.checkPresent(d, invitation); err != nil {
+		return err
+	}
+	if d.agent == nil {
+		c.warnOfStorageFlags(a)
+	}
+	switch {
 	case c.Rejoin != "":
 		return c.rejoin(ctx, a, invitation)
 	case c.Writable:
 		return c.addWritable(ctx, a)
-	case len(c.DNSName) > 0:
+	case c.setsNames():
 		return c.setNames(ctx, a)
-	case (c.Address != "" || len(c.Node) > 0) && len(c.Pool) == 0 && c.Join == "":
+	case c.moves():
 		return c.move(ctx, a)
 	}
-	if steps, err := c.newPools(ctx, a); err != nil || len(steps) > 0 {
-		if err != nil {
-			return err
-		}
+	steps, err := c.newPools(ctx, a)
+	switch {
+	case err != nil:
+		return err
+	case len(steps) > 0:
 		return c.runStepsAndDoctor(ctx, a, steps)
-	}
-	if d, _ := readDaemons(); c.Join != "" && d.agent != nil && d.agent.Offsite.Enabled && checkContact(*d.agent).Level == install.Problem {
+	case c.Join != "" && d.agent != nil && d.agent.Offsite.Enabled && checkContact(*d.agent).Level == install.Problem:
 		return c.rejoin(ctx, a, invitation)
 	}
-	fmt.Fprintf(a.Stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
-	return (&DoctorCmd{}).Run(ctx, a)
-}
-
-// checkFlags refuses flags that do not go together.
-func (c *SetupCmd) checkFlags() error {
-	var names config.Problems
-	names.DNSNames("--dns-name", c.DNSName)
-	switch {
-	case c.Writable && (c.Invite || c.Leave || c.Witness || c.Rejoin != "" || c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks):
-		return command.Usage("--writable goes with --pool and --join, or alone").Next("run `tarn setup --writable` on each storage host, as a separate command")
-	case c.Offsite && !c.Invite && c.Join == "":
-		return command.Usage("--offsite goes with --invite or --join").Next("`tarn setup --invite --offsite` at home prints the command for this machine")
-	case c.Invite && c.DryRun, !c.Invite && c.Returning+c.Lost != "":
-		return command.Usage("--invite has no dry run, and --returning and --lost need it")
-	case len(c.Node) > 0 && (c.Invite || c.Leave || c.Writable || len(c.Pool) > 0 || c.Join+c.Rejoin+c.Reclaim+c.Interface != "" || !install.IsSetUp()):
-		return command.Usage("--node goes with --address, or alone, on a machine that is set up")
-	case len(c.DNSName) > 0 && (c.Invite || c.Leave || c.Rejoin+c.Reclaim+c.Interface != "" || install.IsSetUp() && (c.Writable || len(c.Pool)+len(c.Node) > 0 || c.Join+c.Address != "" || !install.Exists(install.NodeFile))):
-		return command.Usage("--dns-name goes with the first setup of a machine, or alone on one that has a control-plane node")
-	case len(names.All) > 0:
-		return command.Usage("%w", errors.Join(names.All...))
-	case c.WithNode && c.Returning == "":
-		return command.Usage("--with-node goes with --invite --returning")
-	case c.StorageOnly && !c.Invite:
-		return command.Usage("--storage-only goes with --invite").Next("`tarn setup --invite --storage-only` on a control-plane node prints the command for this machine")
-	case c.Domain != "" && (len(c.Pool) == 0 || !serverName.MatchString(c.Domain)):
-		return command.Usage("--domain goes with --pool, and may have up to 63 letters, digits, '.', '_' and '-'")
+	fmt.Fprintf(a.Stderr, "this machine is set up like that already, by the files in %s; nothing is changed\n", install.ConfigDir)
+	if d.node != nil {
+		fmt.Fprintln(a.Stderr, "`tarn setup --invite` adds another machine")
 	}
-	return nil
+	return (&DoctorCmd{brief: true}).Run(ctx, a)
 }
 
 // invitation parses the token of --join or --rejoin. It returns the zero value if this machine founds
@@ -142,13 +133,7 @@ func (c *SetupCmd) invitation(a *App) (i install.Invitation, err error) {
 	if i, err = install.ParseInvitation(text); err != nil {
 		return i, command.Usage("%w", err).Next(inviteHint)
 	}
-	switch {
-	case c.Offsite && !i.Offsite:
-		return i, command.Usage("this token would make the machine a full member, with the rights of an operator").Next("`tarn setup --invite --offsite` at home prints one for an off-site host")
-	case i.Offsite && (c.Witness || c.Writable || c.NFS+c.Address != ""):
-		return i, command.Usage("this token is for an off-site host, which has no vote, no address and no NFS server").Next("give only --pool, or take a token of `tarn setup --invite`")
-	}
-	return i, nil
+	return i, c.checkToken(i)
 }
 
 const inviteHint = "`tarn setup --invite` on a server of the cluster prints a new one"
@@ -162,13 +147,22 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	host, _ := os.Hostname() // an empty name fails below, with the hint to give --name
 	host, _, _ = strings.Cut(host, ".")
 	s := install.Server{
-		Name: cmp.Or(i.Returning, c.Name, host), Pools: slices.Compact(slices.Sorted(slices.Values(c.Pool))), Join: i.Addresses, Node: i.Host == "" || i.Node != "",
-		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()), Writable: c.Writable, Domain: c.Domain, DNSNames: c.DNSName,
+		Name:     cmp.Or(i.Returning, c.Name, host),
+		Address:  cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)),
+		Pools:    slices.Compact(slices.Sorted(slices.Values(c.Pool))),
+		Domain:   c.Domain,
+		NFS:      cmp.Or(c.NFS, install.FindNFS()),
+		Join:     i.Addresses,
+		Node:     i.Host == "" || i.Node != "",
+		DNSNames: c.DNSName,
+		Writable: c.Writable,
 	}
 	if s.Offsite = i.Offsite; s.Offsite {
 		s.NFS = "none"
 	}
 	switch s.Zone = cmp.Or(c.Zone, s.Name); {
+	case len(c.Node) > 0:
+		return s, command.Usage("--node goes with a machine that is set up")
 	case len(c.Pool) == 0 && !c.Witness:
 		return s, command.Usage("which pool?").Next("give --pool with a name of `zpool list`, or --witness on a machine without storage")
 	case c.Witness && i.Node == "" && !c.NewCluster:
@@ -177,8 +171,6 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 		return s, command.Usage("this machine gets no control-plane node, so it needs no DNS name").Next("leave --dns-name out")
 	case !serverName.MatchString(s.Name) || !serverName.MatchString(s.Zone):
 		return s, command.Usage("name %q and zone %q may have up to 63 letters, digits, '.', '_' and '-'", s.Name, s.Zone).Next("give --name")
-	case !identity.ValidCluster(c.Cluster):
-		return s, command.Usage("--cluster may have lower-case letters, digits, dots and hyphens")
 	}
 	return s, nil
 }
@@ -189,10 +181,13 @@ func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) er
 	if err != nil {
 		return err
 	}
+	if c.Witness {
+		c.warnOfStorageFlags(a)
+	}
 	if err := c.refuseOnProblems(a, s.Check(ctx)); err != nil {
 		return err
 	}
-	steps, err := (&installation{App: a, server: s, invitation: i, cluster: c.Cluster}).steps(ctx)
+	steps, err := (&installation{App: a, server: s, invitation: i, cluster: cmp.Or(c.Cluster, "tarn")}).steps(ctx)
 	if err != nil {
 		return err
 	}
@@ -246,7 +241,7 @@ func (c *SetupCmd) runStepsAndDoctor(ctx context.Context, a *App, steps []step) 
 	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err
 	}
-	return (&DoctorCmd{patience: 30 * time.Second}).Run(ctx, a)
+	return (&DoctorCmd{patience: 30 * time.Second, brief: true}).Run(ctx, a)
 }
 
 func (c *SetupCmd) runSteps(ctx context.Context, a *App, steps []step) error {

@@ -57,7 +57,7 @@ func (c *SetupCmd) move(ctx context.Context, a *App) error {
 	if d.node != nil {
 		a.nameUnmoved(ctx, d)
 	}
-	return (&DoctorCmd{patience: 30 * time.Second}).Run(ctx, a)
+	return (&DoctorCmd{patience: 30 * time.Second, brief: true}).Run(ctx, a)
 }
 
 // checkMove returns the addresses of --node with their ports.
@@ -106,7 +106,7 @@ func (c *SetupCmd) moveSteps(a *App, d daemons, others []string) (steps, waits [
 		units, waits = append(units, install.AgentUnit), append(waits, a.awaitUnit(install.AgentUnit, agentLacks))
 	}
 	for _, unit := range units {
-		steps = append(steps, step{"start " + unit, func(ctx context.Context) error { return install.Start(ctx, unit) }})
+		steps = append(steps, step{startText(unit), func(ctx context.Context) error { return install.Start(ctx, unit) }})
 	}
 	return steps, waits
 }

@@ -76,8 +76,10 @@ func (c *SetupCmd) rejoin(ctx context.Context, a *App, i install.Invitation) err
 	}
 	steps := nodesSteps(i.Addresses)
 	if d.node != nil {
+		const text = "move the node's state aside, if the cluster has gone on without it\n" +
+			"it stops the node, gives it a new certificate, and removes a silent node at its address from the cluster"
 		steps = append(nodesSteps(append(slices.Clone(i.Addresses), d.node.Advertise)),
-			step{"move the node's state aside, if the cluster has gone on without it", func(ctx context.Context) error { return rejoinNode(ctx, *d.node, i) }}, a.startNode())
+			step{text, func(ctx context.Context) error { return rejoinNode(ctx, *d.node, i) }}, a.startNode())
 	}
 	if i.Returning != "" {
 		steps = append(steps, step{"get a new certificate for host " + i.Returning, func(ctx context.Context) error {
@@ -93,12 +95,9 @@ func (c *SetupCmd) rejoin(ctx context.Context, a *App, i install.Invitation) err
 
 // checkInvitation rejects a token that belongs to another cluster or was made for another host.
 func (d daemons) checkInvitation(i install.Invitation) error {
-	dir, name := "", "a witness"
+	name := "a witness"
 	if d.agent != nil {
-		dir, name = d.agent.PKIDir, d.agent.Name
-	}
-	if d.node != nil {
-		dir = d.node.PKIDir
+		name = d.agent.Name
 	}
 	if d.agent != nil && d.agent.Offsite.Enabled && !i.Offsite {
 		return command.Fail(command.ExitRefused, "the token is for a server, and must not get to an off-site host").Next("`tarn setup --invite --returning %s` at home prints the right one", name)
@@ -106,12 +105,26 @@ func (d daemons) checkInvitation(i install.Invitation) error {
 	if i.Returning != "" && i.Returning != name {
 		return command.Fail(command.ExitRefused, "the token is for host %s, and this machine is %s", i.Returning, name).Next(inviteHint)
 	}
-	token, err := identity.ParseToken(i.Host)
-	if own, unread := identity.LoadMaterial(dir); err == nil && unread == nil && token.CheckCA(own.CAPEM()) != nil {
-		return command.Fail(command.ExitRefused, "the token is of another authority than %s has", dir).
+	if d.isOfAnotherAuthority(i) {
+		return command.Fail(command.ExitRefused, "the token is of another authority than %s has", d.pkiDir()).
 			Next("take one of this machine's cluster; if its authority was renewed, copy ca.pem from there into that directory")
 	}
-	return err
+	return nil
+}
+
+// pkiDir returns the directory with the certificate of one of the daemons.
+func (d daemons) pkiDir() string {
+	if d.node != nil {
+		return d.node.PKIDir
+	}
+	return d.agent.PKIDir
+}
+
+// isOfAnotherAuthority reports whether the machine has a certificate, and the token names another authority.
+func (d daemons) isOfAnotherAuthority(i install.Invitation) bool {
+	token, _ := identity.ParseToken(i.Host) // ParseInvitation has checked it
+	own, err := identity.LoadMaterial(d.pkiDir())
+	return err == nil && token.CheckCA(own.CAPEM()) != nil
 }
 
 // rejoinNode stops the node and issues it a new certificate. A Raft member keeps its state. Any other
@@ -200,7 +213,10 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 }
 
 func tellDeadman() step {
-	return step{"let the dead-man know the pools", func(ctx context.Context) error { return install.Systemctl(ctx, "try-restart", "tarn-deadman.service") }}
+	const unit = "tarn-deadman.service"
+	return step{"restart " + unit + ", so that it knows the pools", func(ctx context.Context) error {
+		return install.Systemctl(ctx, "try-restart", unit)
+	}}
 }
 
 // setNames has the node issue itself a certificate with the names of --dns-name.

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,8 +22,8 @@ func (c *SetupCmd) addInterface(ctx context.Context, a *App) error {
 		return err
 	case d.agent == nil:
 		return command.Fail(command.ExitRefused, "nothing was changed: an interface is added in a second step, when the machine is a storage host").
-			Next("run `tarn setup --pool POOL`, with --join if you have a token; then `tarn setup --interface %s --tag front`", cmp.Or(c.Interface, "eth0"))
-	case c.Interface == "" || len(c.Tag) == 0:
+			Next("run `tarn setup --pool POOL`, with --join if you have a token; then `tarn setup --interface %s --tag front`", c.Interface)
+	case len(c.Tag) == 0:
 		return command.Usage("--interface and --tag go together").Next("tarn setup --interface eth0 --tag front")
 	}
 	if _, err := net.InterfaceByName(c.Interface); err != nil {
@@ -34,7 +33,8 @@ func (c *SetupCmd) addInterface(ctx context.Context, a *App) error {
 	if err != nil {
 		return command.Fail(command.ExitRefused, "%w", err).Next("correct the flags, or edit %s", install.AgentFile)
 	}
-	return c.runStepsAndDoctor(ctx, a, append(steps, step{"let the helper and the dead-man change the network", install.AllowEndpoints}, a.startAgent()))
+	const allow = "let the helper and the dead-man change the network\nit gives both units the drop-in endpoints.conf, and restarts the dead-man"
+	return c.runStepsAndDoctor(ctx, a, append(steps, step{allow, install.AllowEndpoints}, a.startAgent()))
 }
 
 func (c *SetupCmd) interfaceSteps(cfg conf.Config) ([]step, error) {

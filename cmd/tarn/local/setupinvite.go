@@ -28,9 +28,13 @@ func (c *SetupCmd) invite(ctx context.Context, a *App) error {
 	case command.ExitCode(err) == command.ExitUnavailable && c.Returning != "":
 		return command.Fail(command.ExitUnavailable, "a token needs a leader: %w", err).
 			Next("if %s is one of two servers and was installed anew, run `tarn takeover --%[1]s-is-off`, and then repeat this command", c.Returning)
+	case err == nil && c.Lost != "" && other.GetSaidOffAt() == nil:
+		err = a.checkGivenUp(c.Lost, other.GetName())
 	case other.GetSaidOffAt() == nil || c.Returning != "" || c.Offsite:
 	case strings.EqualFold(c.Lost, other.GetName()):
-		_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: other.GetId()})
+		if _, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: other.GetId()}); err == nil {
+			fmt.Fprintf(a.Stderr, "the control-plane node of %s is removed from the cluster\n", other.GetName())
+		}
 	default:
 		return command.Fail(command.ExitRefused, "no other server can join before %s is back", other.GetName()).
 			Next("if it will never run again as it is, add --lost %s; if it was installed anew, --returning %[1]s", other.GetName())
@@ -39,6 +43,16 @@ func (c *SetupCmd) invite(ctx context.Context, a *App) error {
 		return err
 	}
 	return a.printInvitation(ctx, invitee{returning: c.Returning, offsite: c.Offsite, storageOnly: c.StorageOnly, withNode: c.WithNode})
+}
+
+// checkGivenUp answers --lost while no server is awaited, as when the command is repeated. other is the second of two servers.
+func (a *App) checkGivenUp(lost, other string) error {
+	if strings.EqualFold(lost, other) {
+		return command.Usage("--lost %s: no takeover has declared that server off", lost).
+			Next("leave --lost out; or make sure that it is off, and run `tarn takeover --%s-is-off` first", other)
+	}
+	fmt.Fprintf(a.Stderr, "warning: --lost %s changes nothing, since this server awaits no other after a takeover\n", lost)
+	return nil
 }
 
 // invitee is the machine that a token is for. The zero value is a new server.
@@ -65,13 +79,18 @@ func (a *App) invite(ctx context.Context, to invitee) (i install.Invitation, err
 		i.Returning, i.Offsite = h.GetName(), to.offsite || h.GetOffsite()
 		to.storageOnly = to.storageOnly || !to.withNode && !hasNode(s, h)
 	}
+	full := len(slices.DeleteFunc(slices.Clone(s.GetRaftServers()), isSilent)) >= 4
+	if to.withNode && (full || i.Offsite) {
+		return i, command.Usage("--with-node: an off-site host gets no control-plane node, nor does any host while four are running").
+			Next("leave --with-node out")
+	}
 	role := identity.RoleAgent
 	if i.Offsite {
 		role = identity.RoleOffsite
 	}
 	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: string(role), NodeId: to.returning})
 	i.Host = host.GetToken()
-	if running := slices.DeleteFunc(s.GetRaftServers(), isSilent); err != nil || len(running) >= 4 || i.Offsite || to.storageOnly {
+	if err != nil || full || i.Offsite || to.storageOnly {
 		return i, err
 	}
 	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})

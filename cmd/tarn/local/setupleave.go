@@ -43,8 +43,9 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 		}
 	}
 	bound := install.BoundUnits(ctx)
+	const tell = "tell the cluster, if it answers\nit ends the shares above, and removes this machine's control-plane node unless that is the last"
 	return c.runSteps(ctx, a, []step{
-		{"tell the cluster, if it answers", func(ctx context.Context) (err error) {
+		{tell, func(ctx context.Context) (err error) {
 			if ending, err = d.endShares(ctx, ending, served); err == nil {
 				a.leaveCluster(ctx, d, ending)
 			}
@@ -64,7 +65,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 				return nil
 			})
 		}},
-		{"rename the configuration to *.left; `" + install.Purge() + "` removes the rest", d.retire},
+		{"end root's consent to backups, and rename the configuration to *.left; `" + install.Purge() + "` removes the rest", d.retire},
 	})
 }
 

@@ -51,8 +51,8 @@ func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
 }
 
 func (d daemons) checkReclaim(ctx context.Context, pool, former string) error {
-	if pool == "" {
-		return command.Usage("--was goes with --reclaim")
+	if d.agent == nil && d.node == nil {
+		return errNotSetUp(command.ExitRefused)
 	}
 	if d.agent == nil {
 		return errWitness()

@@ -35,6 +35,9 @@ type installation struct {
 func (n *installation) foundsCluster() bool { return n.invitation.Host == "" }
 
 func (n *installation) steps(ctx context.Context) ([]step, error) {
+	if err := n.checkEarlier(); err != nil {
+		return nil, err
+	}
 	s := n.server
 	all := []step{{"get certificates from " + strings.Join(s.Join, ", "), n.obtainCertificates}}
 	if n.foundsCluster() {
@@ -43,10 +46,14 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 		all = append(all, step{"take the lease times of the cluster, in place of those below", n.takeLeaseTimes})
 	}
 	if s.Node {
+		access := "make root and the backup timer operators: " + install.ClientFile + ", " + install.BackupFile
+		if !n.foundsCluster() {
+			access += "\nit removes from the cluster a silent node that this machine has left there"
+		}
 		all = append(all,
-			step{"make root an operator: " + install.ClientFile, n.grantAccess},
+			step{access, n.grantAccess},
 			step{"write " + install.NodeFile + "\n" + s.NodeConfig(), n.writeNodeConfig}, n.startNode(),
-			step{"start tarn-backup.timer", func(ctx context.Context) error { return install.Start(ctx, "tarn-backup.timer") }})
+			step{"enable tarn-backup.timer", func(ctx context.Context) error { return install.Start(ctx, "tarn-backup.timer") }})
 	}
 	if len(s.Pools) > 0 {
 		text, err := s.AgentConfig(ctx)
@@ -56,8 +63,8 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 		if s.Writable {
 			all = append(all, engineSteps(ctx, conf.ExportConfig{})...)
 		}
-		if !s.Offsite {
-			all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS})
+		if text, ok := nfsPreparations[s.NFS]; ok {
+			all = append(all, step{text, s.PrepareNFS})
 		}
 		all = append(all, step{"write " + install.AgentFile + "\n" + text, n.writeAgentConfig},
 			step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
@@ -66,6 +73,12 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 		all = append(all, step{"make the share type " + DefaultShareType + ", and lift the quotas of the project default", n.createDefaults})
 	}
 	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
+}
+
+// nfsPreparations says what install.Server.PrepareNFS does for each server.
+var nfsPreparations = map[string]string{
+	"kernel":  "enable and start the kernel's NFS server, nfs-server.service",
+	"ganesha": "let the helper run NFS-Ganesha\nit gives tarn-helper.service the drop-in ganesha.conf",
 }
 
 // takeLeaseTimes asks a node for its times. A node before 0.8 names none.
@@ -106,21 +119,29 @@ func recallReplicas(ctx context.Context) error {
 
 func hasIdentity(dir string) bool { return install.Exists(filepath.Join(dir, identity.CertFile)) }
 
-// begin records the authority of the cluster that this setup is for. It fails if the machine has
-// certificates from a setup for another cluster, since two clusters must not share an authority.
-func (n *installation) begin() error {
+// begunText returns the content of install.BegunFile, which names the authority of the cluster that this setup is for.
+func (n *installation) begunText() string {
 	token, _ := identity.ParseToken(n.invitation.Host) // there is no token for a new cluster
-	mine := "authority " + token.CAHash + "\n"
-	if before, _ := os.ReadFile(install.BegunFile); string(before) != mine && (hasIdentity(install.NodePKI) || hasIdentity(install.AgentPKI)) {
-		return command.Fail(command.ExitRefused, "this machine has certificates of another set-up").
-			Next("repeat the command that made them; or `%s` deletes them with all state of tarn, and leaves the pools", install.Purge())
+	return "authority " + token.CAHash + "\n"
+}
+
+// checkEarlier fails if the machine has certificates from a setup for another cluster, since two clusters must not share
+// an authority.
+func (n *installation) checkEarlier() error {
+	const advice = "repeat the command that made them; or `%s` deletes them with all state of tarn, and leaves the pools"
+	before, _ := os.ReadFile(install.BegunFile) // it is missing at the first attempt
+	if string(before) != n.begunText() && (hasIdentity(install.NodePKI) || hasIdentity(install.AgentPKI)) {
+		return command.Fail(command.ExitRefused, "this machine has certificates of another set-up").Next(advice, install.Purge())
 	}
-	return install.Write(install.BegunFile, mine, 0o644)
+	if ca, err := identity.LoadCA(install.NodePKI); err == nil && n.foundsCluster() && ca.Cluster() != n.cluster {
+		return command.Usage("this machine has certificates of cluster %s, and --cluster is %s", ca.Cluster(), n.cluster).Next(advice, install.Purge())
+	}
+	return nil
 }
 
 // obtainCertificates issues or requests the certificates that the machine lacks.
 func (n *installation) obtainCertificates(ctx context.Context) error {
-	if err := n.begin(); err != nil {
+	if err := install.Write(install.BegunFile, n.begunText(), 0o644); err != nil {
 		return err
 	}
 	var err error
@@ -236,12 +257,17 @@ func (n *installation) createDefaults(ctx context.Context) error {
 // start returns a step that restarts a systemd unit and waits until it is ready. missing returns the
 // reason why the unit is not ready yet, or "".
 func (a *App) start(unit string, missing func(context.Context) string) step {
-	return step{"start " + unit, func(ctx context.Context) error {
+	return step{startText(unit), func(ctx context.Context) error {
 		if err := install.Start(ctx, unit); err != nil {
 			return err
 		}
 		return a.awaitUnit(unit, missing).do(ctx)
 	}}
+}
+
+// startText describes install.Start.
+func startText(unit string) string {
+	return "start " + unit + "\nit enables the unit, and restarts it if it runs"
 }
 
 func (a *App) awaitUnit(unit string, missing func(context.Context) string) step {

@@ -42,7 +42,8 @@ func (c *SetupCmd) addWritable(ctx context.Context, a *App) error {
 
 // engineSteps returns the steps that prepare systemd for the engine of writable shares.
 func engineSteps(ctx context.Context, e conf.ExportConfig) []step {
-	steps := []step{{"let the helper run GlusterFS and NFS-Ganesha for writable shares, which are experimental", install.AllowWritable}}
+	const allow = "let the helper run GlusterFS and NFS-Ganesha for writable shares, which are experimental\nit gives tarn-helper.service a drop-in"
+	steps := []step{{allow, install.AllowWritable}}
 	if install.IdleGanesha(ctx, e) {
 		steps = append(steps, step{"stop and disable " + install.GaneshaUnit + ", which exports nothing and competes for port 2049", func(ctx context.Context) error {
 			return install.Systemctl(ctx, "disable", "--now", install.GaneshaUnit)

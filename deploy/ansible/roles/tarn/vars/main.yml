@@ -7,11 +7,11 @@ tarn_retries: "{{ [tarn_patience | int // 5, 1] | max }}"
 
 tarn_storage_flags: ["--pool={{ tarn_pool_list | join(',') }}", "--domain={{ tarn_domain }}"]
 tarn_setup: >-
-  {{ ['tarn', 'setup', '--name=' ~ tarn_name, '--zone=' ~ tarn_zone]
+  {{ ['tarn', 'setup', '--name=' ~ tarn_name]
      + (['--new-cluster', '--cluster=' ~ tarn_cluster] if tarn_founds else ['--join', '-'])
-     + (tarn_storage_flags if tarn_is_host else ['--witness'])
+     + (tarn_storage_flags + ['--zone=' ~ tarn_zone] if tarn_is_host else ['--witness'])
      + (['--address=' ~ tarn_address] if tarn_address else [])
-     + (['--nfs=' ~ tarn_nfs] if tarn_nfs else []) }}
+     + (['--nfs=' ~ tarn_nfs] if tarn_nfs and tarn_is_host else []) }}
 
 # Prints the daemons that a finished `tarn setup` has configured.
 tarn_list_daemons: >-
