@@ -82,6 +82,30 @@ func (o *Options) check() error {
 	return nil
 }
 
+// Differs returns the first number or storage of o that is set, and is not the cluster's. It has the form of a flag with
+// the cluster's value, as in "--agents 4". It is "" if all agree.
+func (c *Cluster) Differs(o Options) string {
+	l := c.layout
+	if o.Storage != "" && o.Storage != l.Storage {
+		return "--storage " + l.Storage
+	}
+	for _, n := range []struct {
+		flag         string
+		wanted, have int
+	}{
+		{"--servers", o.Servers, len(l.of(Control))},
+		{"--agents", o.Agents, len(l.of(Agent))},
+		{"--zones", o.Zones, l.Zones},
+		{"--pace", o.Pace, max(l.Pace, 1)},
+		{"--port", o.Port, l.Nodes[0].Port},
+	} {
+		if n.wanted != 0 && n.wanted != n.have {
+			return fmt.Sprint(n.flag, " ", n.have)
+		}
+	}
+	return ""
+}
+
 // Node is one process of the cluster. It does not change after creation.
 type Node struct {
 	Name  string   `json:"name"`

@@ -32,7 +32,7 @@ type BackupCmd struct {
 
 type stateSave struct {
 	File string `arg:"" optional:"" help:"File to write. It must not exist." type:"path"`
-	Into string `help:"Write the control-plane backup into this directory, named by its time, instead of to a given file." type:"path" placeholder:"DIR"`
+	Into string `help:"Write the control-plane backup into this directory, named by its time in UTC, instead of to a given file." type:"path" placeholder:"DIR"`
 	Keep int    `help:"With --into: number of files to keep, including the new one; 0 keeps all." placeholder:"N"`
 }
 
@@ -51,7 +51,12 @@ func (c *stateSave) Run(ctx context.Context, a *App, api *client.Client) error {
 	if err != nil {
 		return errors.Join(err, swept)
 	}
-	return errors.Join(printState(a, summary), swept, c.removeOld())
+	printed := printState(a, summary)
+	removed, err := c.removeOld()
+	if c.Into != "" && !a.Quiet {
+		fmt.Fprintf(a.Stderr, "saved as %s; removed %s\n", c.File, command.Plural(removed, "older file"))
+	}
+	return errors.Join(printed, swept, err)
 }
 
 func (c *stateSave) save(ctx context.Context, api *client.Client) (summary backup.Summary, err error) {

@@ -33,13 +33,13 @@ func (c *stateSave) chooseName(now time.Time) error {
 
 // removeOld removes the oldest backups in the directory of --into until --keep are left. It never
 // removes the new backup, or files whose names do not match regularName.
-func (c *stateSave) removeOld() error {
+func (c *stateSave) removeOld() (removed int, err error) {
 	if c.Keep == 0 {
-		return nil
+		return 0, nil
 	}
 	entries, err := os.ReadDir(c.Into)
 	if err != nil {
-		return fmt.Errorf("look for old control-plane backups: %w", err)
+		return 0, fmt.Errorf("look for old control-plane backups: %w", err)
 	}
 	var others []string
 	for _, e := range entries {
@@ -50,10 +50,14 @@ func (c *stateSave) removeOld() error {
 	slices.Sort(others)
 	old := others[:max(0, len(others)+1-c.Keep)]
 	for _, name := range old {
-		err = errors.Join(err, os.Remove(filepath.Join(c.Into, name)))
+		failed := os.Remove(filepath.Join(c.Into, name))
+		if failed == nil {
+			removed++
+		}
+		err = errors.Join(err, failed)
 	}
 	if err != nil {
-		return fmt.Errorf("remove old control-plane backups: %w", err)
+		return removed, fmt.Errorf("remove old control-plane backups: %w", err)
 	}
-	return nil
+	return removed, nil
 }

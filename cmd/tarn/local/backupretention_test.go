@@ -66,7 +66,7 @@ func TestRegularBackupsAreFew(t *testing.T) {
 		{1, names[4], names[4:]},
 	} {
 		c := &stateSave{Into: dir, File: filepath.Join(dir, step.made), Keep: step.keep}
-		if err := c.removeOld(); err != nil || !slices.Equal(left(), step.want) {
+		if _, err := c.removeOld(); err != nil || !slices.Equal(left(), step.want) {
 			t.Errorf("keep %d: %v, %v left", step.keep, err, left())
 		}
 	}

@@ -69,6 +69,8 @@ func (n *devNodes) forEachNode(a *App, d *DevCmd, did string, do func(*dev.Clust
 		if _, err := cluster.Node(name); err != nil {
 			return command.Fail(command.ExitNotFound, "%w", err)
 		}
+	}
+	for _, name := range n.Nodes {
 		if err := do(cluster, name); errors.Is(err, os.ErrProcessDone) {
 			return command.Fail(command.ExitRefused, "%s is down", name).Next("tarn dev start %s", name)
 		} else if err != nil {
@@ -128,16 +130,20 @@ func (c *devDown) Run(ctx context.Context, a *App, d *DevCmd) error {
 	if err != nil {
 		return err
 	}
-	return cluster.Down(ctx)
+	if err := cluster.Down(ctx); err != nil {
+		return err
+	}
+	a.PrintResult(cluster.Dir(), "the cluster in %s is stopped; `tarn dev --state %s` continues it", cluster.Dir(), command.FileWord(cluster.Dir()))
+	return nil
 }
 
 type devUp struct {
-	Servers   int    `help:"Number of control-plane nodes." default:"3"`
-	Agents    int    `help:"Number of storage hosts." default:"4"`
-	Zones     int    `help:"Number of availability zones." default:"2"`
-	Pace      int    `help:"Multiply all intervals and timeouts by this factor, up to 20, for slow machines." default:"1"`
-	Storage   string `help:"Storage engine: dir, or zfs for file-backed pools on this machine's ZFS (needs root)." default:"dir"`
-	Port      int    `help:"First of the four ports that each node uses on its own address; 0 picks free ports." default:"0"`
+	Servers   int    `help:"Number of control-plane nodes. Defaults to 3."`
+	Agents    int    `help:"Number of storage hosts. Defaults to 4."`
+	Zones     int    `help:"Number of availability zones. Defaults to 2."`
+	Pace      int    `help:"Multiply all intervals and timeouts by this factor, up to 20, for slow machines. Defaults to 1."`
+	Storage   string `help:"Storage engine: dir, or zfs for file-backed pools on this machine's ZFS (needs root). Defaults to dir."`
+	Port      int    `help:"First of the four ports that each node uses on its own address; 0, the default, picks free ports."`
 	Writable  bool   `help:"Also serve shares of the replication type writable (experimental; needs root, GlusterFS and NFS-Ganesha)."`
 	Ephemeral bool   `help:"Use a temporary directory and remove it at the end."`
 }
@@ -168,28 +174,45 @@ func (c *devUp) cluster(a *App, d *DevCmd) (*dev.Cluster, error) {
 		return nil, fmt.Errorf("find own program: %w", err)
 	}
 	dir := d.stateDir(a)
+	if c.Ephemeral && d.State != a.Env["TARN_DEV"] {
+		return nil, command.Usage("--state does not go with --ephemeral, which takes a temporary directory")
+	}
 	if c.Ephemeral {
 		if dir, err = os.MkdirTemp("", "tarn-dev-"); err != nil {
 			return nil, fmt.Errorf("make state directory: %w", err)
 		}
 	}
 	if dev.Exists(dir) {
-		cluster, err := dev.Open(dir, binary)
-		if err == nil && c.Writable && !cluster.Writable() {
-			return nil, command.Fail(command.ExitRefused, "the cluster in %s was made without --writable", dir).Next("give --ephemeral, or another --state")
-		}
-		fmt.Fprintf(a.Stderr, "continuing the cluster in %s as it was made\n", dir)
-		return cluster, err
+		return c.reopen(a, dir, binary)
 	}
-	cluster, err := dev.Create(dir, binary, dev.Options{
-		Servers: c.Servers, Agents: c.Agents, Zones: c.Zones, Storage: c.Storage, Port: c.Port, Writable: c.Writable, Pace: c.Pace,
-	})
+	cluster, err := dev.Create(dir, binary, c.options())
 	if err != nil {
 		if c.Ephemeral {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 		return nil, command.Usage("%w", err)
 	}
+	return cluster, nil
+}
+
+func (c *devUp) options() dev.Options {
+	return dev.Options{Servers: c.Servers, Agents: c.Agents, Zones: c.Zones, Storage: c.Storage, Port: c.Port, Writable: c.Writable, Pace: c.Pace}
+}
+
+// reopen opens the cluster in dir, unless a flag asks for another one.
+func (c *devUp) reopen(a *App, dir, binary string) (*dev.Cluster, error) {
+	cluster, err := dev.Open(dir, binary)
+	if err != nil {
+		return nil, err
+	}
+	const advice = "leave that flag out, or give --ephemeral or another --state"
+	if c.Writable && !cluster.Writable() {
+		return nil, command.Fail(command.ExitRefused, "the cluster in %s was made without --writable", dir).Next(advice)
+	}
+	if flag := cluster.Differs(c.options()); flag != "" {
+		return nil, command.Usage("the cluster in %s was made with %s", dir, flag).Next(advice)
+	}
+	fmt.Fprintf(a.Stderr, "continuing the cluster in %s as it was made\n", dir)
 	return cluster, nil
 }
 

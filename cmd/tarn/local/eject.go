@@ -48,10 +48,14 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 		return command.Fail(command.ExitFailure, "%w", err).Next("`zpool list` shows whether it is imported, and `zfs mount` which of its datasets are mounted")
 	}
 	fmt.Fprintf(a.Stderr, "pool %s is exported, and its disks can be taken out; after `zpool import %[1]s` it goes on by itself\n%s\n", c.Pool, moment)
-	if c.Strict && !current {
-		return command.Fail(command.ExitUnavailable, "pool %s was not brought up to date", c.Pool).Next("after `zpool import %s`, `tarn status` says why", c.Pool)
+	if !c.Strict || current {
+		return nil
 	}
-	return nil
+	late := command.Fail(command.ExitUnavailable, "pool %s was not brought up to date", c.Pool)
+	if d.agent.Offsite.Enabled {
+		return late.Next("an off-site host cannot order that; run `tarn offsite wait`, and then this command without --strict")
+	}
+	return late.Next("after `zpool import %s`, `tarn status` says why", c.Pool)
 }
 
 // catchUp brings the pool's copies up to this moment, and returns a sentence about the result. The disk can be taken out

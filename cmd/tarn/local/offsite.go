@@ -162,7 +162,11 @@ func (c *OffsiteNotifyCmd) Run(ctx context.Context, a *App) (err error) {
 		if err := notify.Tell(ctx, c.URL, own.Identity().Cluster, b.cfg.Name, nil, nil); err != nil {
 			return command.Fail(command.ExitFailure, "the test message was not sent: %w", err).Next("`tarn notify add --help` describes the URLs")
 		}
-		fmt.Fprintf(a.Stderr, "a test message was sent; the next comes when home is silent for %s, or orders a deletion\n", time.Duration(b.cfg.Offsite.Silence))
-		return b.SetReceiver(c.URL)
+		if err := b.SetReceiver(c.URL); err != nil {
+			return err
+		}
+		silence := time.Duration(b.cfg.Offsite.Silence)
+		fmt.Fprintf(a.Stderr, "a test message was sent; the next comes when home is silent for %s, or orders a deletion\n", silence)
+		return nil
 	})
 }

@@ -49,11 +49,25 @@ func (c *OffsiteListCmd) Run(ctx context.Context, a *App) error {
 		for _, o := range b.waiting(c.Share) {
 			fmt.Fprintln(a.Stderr, b.describe(o))
 		}
-		if a.Output != "table" {
+		switch {
+		case a.Output != "table":
 			return a.PrintMachine(a.Stdout, list)
+		case a.Quiet:
+			printShareIDs(a, list)
+			return nil
 		}
 		return c.print(a, list)
 	})
+}
+
+func printShareIDs(a *App, list []listedCopy) {
+	seen := map[string]bool{}
+	for _, x := range list {
+		if !seen[x.ShareID] {
+			fmt.Fprintln(a.Stdout, x.ShareID)
+		}
+		seen[x.ShareID] = true
+	}
 }
 
 func (c *OffsiteListCmd) print(a *App, list []listedCopy) error {

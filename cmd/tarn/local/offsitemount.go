@@ -137,6 +137,10 @@ type OffsiteUnmountCmd struct {
 }
 
 // Run unmounts a state.
-func (c *OffsiteUnmountCmd) Run(ctx context.Context) error {
-	return onBox(func(b box) error { return b.Unmount(ctx, c.Dir) })
+func (c *OffsiteUnmountCmd) Run(ctx context.Context, a *App) error {
+	if err := onBox(func(b box) error { return b.Unmount(ctx, c.Dir) }); err != nil {
+		return err
+	}
+	fmt.Fprintf(a.Stderr, "no state is mounted at %s any more\n", command.FileWord(c.Dir))
+	return nil
 }

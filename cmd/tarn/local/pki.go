@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -125,6 +126,9 @@ func (c *pkiIssue) subject(id string) identity.Subject {
 }
 
 func (c *pkiIssue) Run(a *App) error {
+	if identity.Role(c.Role) != identity.RoleClient && c.ForProject+c.ProjectRole != "" {
+		return command.Usage("--for-project and --project-role go with the role client; a certificate for %s is of no project", c.Role)
+	}
 	ca, err := identity.LoadCA(c.CA)
 	if err != nil {
 		return command.Usage("%w", err).Next("create one with `tarn pki init NAME --dir %s`", c.CA)
@@ -164,7 +168,8 @@ func (c *JoinCmd) Run(ctx context.Context, a *App) error {
 	if err != nil {
 		return command.Usage("%w", err)
 	}
-	if c.ID, err = c.id(); err != nil {
+	id, err := c.id()
+	if err != nil {
 		return err
 	}
 	api, err := client.New(client.Config{Addresses: c.Address, TLS: token.ClientConfig(), Reach: command.ConnectTimeout, Logger: a.Logger()})
@@ -176,7 +181,7 @@ func (c *JoinCmd) Run(ctx context.Context, a *App) error {
 	if err != nil {
 		return err
 	}
-	answer, err := api.Join.Join(ctx, &tarnv1.JoinRequest{Token: token.Reveal(), Csr: csr, NodeId: c.ID})
+	answer, err := api.Join.Join(ctx, &tarnv1.JoinRequest{Token: token.Reveal(), Csr: csr, NodeId: id})
 	if connect.CodeOf(err) == connect.CodeUnauthenticated || connect.CodeOf(err) == connect.CodePermissionDenied {
 		return command.Fail(command.ExitNotAllowed, "join: %w", err).Next("an operator makes another one: `tarn operator token create ROLE --token-file FILE`")
 	}
@@ -214,6 +219,9 @@ func (c *JoinCmd) save(a *App, answer *tarnv1.JoinResponse, keyPEM []byte) error
 		return err
 	}
 	who := joined.Identity()
+	if c.ID != "" && !strings.EqualFold(c.ID, who.ID) {
+		fmt.Fprintln(a.Stderr, "warning: --id has no effect with this token; the cluster has chosen the id")
+	}
 	a.PrintResult(who.ID, "%s %s of cluster %s in %s", who.Role, who.ID, answer.GetClusterId(), c.Dir)
 	for _, address := range answer.GetControlAddresses() {
 		fmt.Fprintln(a.Stderr, "control plane:", address)

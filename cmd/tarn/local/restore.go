@@ -144,7 +144,9 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	if err := a.printLastChanges(f, summary); err != nil {
 		return stateFailure(c.File, err)
 	}
-	if err := a.Confirm(ctx, c.Yes, "This sets the control plane back to %s. The data of shares stay as they are.", summary.TakenAt.Format(time.RFC3339)); err != nil {
+	const plan = "This sets the control plane back to %s. The data of shares stay as they are.\n" +
+		"This machine's daemons get new certificates and restart, and every other server and witness has to rejoin."
+	if err := a.Confirm(ctx, c.Yes, plan, summary.TakenAt.Format(time.RFC3339)); err != nil {
 		return err
 	}
 	if err := install.Systemctl(ctx, "stop", install.NodeUnit); err != nil {
