@@ -60,8 +60,25 @@ func pauseOf(a *tarnv1.Assignment) time.Duration {
 	return pause
 }
 
-// Open reports whether the replica's hours allow transfers now.
-func (p *Pace) Open(a *tarnv1.Assignment) bool { return hoursOf(a).Contains(time.Now()) }
+// Open reports whether the replica's hours allow transfers now, by this host's clock and its present time zone.
+func (p *Pace) Open(a *tarnv1.Assignment) bool {
+	hours := hoursOf(a)
+	return hours == extraspec.Hours{} || hours.Contains(time.Now().In(presentZone(cmp.Or(p.turns.ZoneFile, "/etc/localtime"))))
+}
+
+// presentZone returns the time zone that a file has now. time.Local is read only once, so it misses a new zone, and new
+// rules for daylight saving time. As there, TZ in the environment comes first.
+func presentZone(file string) *time.Location {
+	if _, set := os.LookupEnv("TZ"); set {
+		return time.Local
+	}
+	data, _ := os.ReadFile(file) // no data are no zone
+	zone, err := time.LoadLocationFromTZData("Local", data)
+	if err != nil {
+		return time.Local
+	}
+	return zone
+}
 
 // Stand implements replicate.Pace.
 func (p *Pace) Stand(now replicate.Standing) time.Time {

@@ -21,6 +21,8 @@ const maxRepeats = 3
 type Turns struct {
 	// Dir is the directory of the pools' locks.
 	Dir string
+	// ZoneFile has the time zone of the replicas' hours. Default: /etc/localtime.
+	ZoneFile string
 	// Size returns the number of a group's shares that are assigned to a pool.
 	Size func(pool, groupID string) int
 	// Assigned returns the host's assignments. Only groups with tarn:one_instant need it.
