@@ -164,13 +164,28 @@ func (r *ReplicaSeen) current() bool {
 	return epoch == 0 || epoch == r.lagEpoch
 }
 
+// stillAfter is how long no byte must have arrived before a stream counts as standing still.
+const stillAfter = 30 * time.Second
+
+// transfer returns the progress of the replica's stream, or nil. One that stands still has no rate and no ETA: the agent
+// reports averages since its start.
+func (r *ReplicaSeen) transfer() *tarnv1.TransferProgress {
+	t := r.Report.GetTransfer()
+	if min(t.GetElapsed().AsDuration(), r.At.Sub(r.Moved)) < stillAfter {
+		return t
+	}
+	t = proto.CloneOf(t)
+	t.BytesPerSecond, t.Eta = 0, nil
+	return t
+}
+
 // Observation converts the report to the form that the API shows, with its lag extrapolated to now.
 func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 	o := &tarnv1.ReplicaObservation{
 		ReportedAt:    timestamppb.New(r.At),
 		LagBytes:      r.Report.GetLagBytes(),
 		LagSnapshots:  r.Report.GetLagSnapshots(),
-		Transfer:      r.Report.GetTransfer(),
+		Transfer:      r.transfer(),
 		UsedBytes:     r.Report.GetUsedBytes(),
 		ObservedEpoch: r.Report.GetObservedEpoch(),
 		ObservedRole:  r.Report.GetObservedRole(),

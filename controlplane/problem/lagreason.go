@@ -71,7 +71,7 @@ func (c Copy) reason() tarnv1.LagReason {
 		return tarnv1.LagReason_LAG_REASON_OUTSIDE_HOURS
 	case c.isNew():
 		return tarnv1.LagReason_LAG_REASON_FIRST_TRANSFER
-	case c.atLimit(report.GetTransfer()):
+	case report.GetTransfer() != nil && c.atLimit(c.Seen.GetTransfer()):
 		return tarnv1.LagReason_LAG_REASON_RATE_LIMIT
 	case report.GetTransfer() != nil:
 		return tarnv1.LagReason_LAG_REASON_SLOW_LINE

@@ -1,6 +1,10 @@
 package display
 
-import tarnv1 "tarn/proto/tarn/v1"
+import (
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
 
 var lagReasons = map[tarnv1.LagReason]string{
 	tarnv1.LagReason_LAG_REASON_HOST_DOWN:          "its host does not report",
@@ -17,11 +21,26 @@ var lagReasons = map[tarnv1.LagReason]string{
 	tarnv1.LagReason_LAG_REASON_CATCHING_UP:        "nothing is known to be in the way",
 }
 
+const stillText = "its stream stands still; look at the line, and at the pools of both hosts"
+
+// standsStill reports whether nothing arrives of a stream that is no longer young.
+func standsStill(t *tarnv1.TransferProgress) bool {
+	return t.GetBytesPerSecond() == 0 && t.GetElapsed().AsDuration() >= 30*time.Second
+}
+
 // LagReason says why a copy is behind, beginning with the word that the metrics have. It is empty for any other replica.
 func LagReason(r *tarnv1.Replica) string {
 	o := r.GetObserved()
 	text := Enum(o.GetLagReason())
-	if meaning := lagReasons[o.GetLagReason()]; meaning != "" {
+	meaning := lagReasons[o.GetLagReason()]
+	switch reason := o.GetLagReason(); {
+	case !standsStill(o.GetTransfer()):
+	case reason == tarnv1.LagReason_LAG_REASON_SLOW_LINE:
+		return text + ": " + stillText
+	case reason == tarnv1.LagReason_LAG_REASON_FIRST_TRANSFER:
+		return text + ": " + meaning + ", and " + stillText
+	}
+	if meaning != "" {
 		text += ": " + meaning
 	}
 	if limit := o.GetTransfer().GetRateLimit(); limit > 0 && text != "" {
