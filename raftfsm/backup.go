@@ -49,9 +49,12 @@ func checkNewBackup(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
 	return checkBackupHost(s, h)
 }
 
-// CopyHost returns the name of the host with the best copy of a share to recover it from, or "HOST" if it has none.
+// NoCopyHost stands in advice for the host of a copy that the cluster does not know.
+const NoCopyHost = "HOST"
+
+// CopyHost returns the name of the host with the best copy of a share to recover it from, or NoCopyHost.
 func (s *state) CopyHost(share *tarnv1.Share) string {
-	name, best := "HOST", 0
+	name, best := NoCopyHost, 0
 	for r := range s.replicasOf(share.GetId()) {
 		if h, _ := s.Host(r.GetHostId()); r.GetId() != share.GetFencing().GetOwnerReplicaId() && recoveryRank(r) > best {
 			name, best = h.GetName(), recoveryRank(r)

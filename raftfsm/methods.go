@@ -41,7 +41,7 @@ var (
 
 	// In the refusals of a backup, SHARE stands for its id, and HOST for a host with a copy. MEMBER stands for the id,
 	// too, except for a group.
-	neverMoves   = reach{refusal: "is a backup, which never moves; `tarn recover SHARE --from HOST` brings its data back as new datasets"}
+	neverMoves   = reach{refusal: "is a backup, which never moves; `tarn recover SHARE --from HOST` brings its data to any pool but the copy's"}
 	asItIs       = reach{refusal: "is a backup, whose datasets are managed with zfs; `tarn share unmanage SHARE` ends it"}
 	notServed    = reach{refusal: "is a backup, which has no clients; `tarn share create NAME --from MEMBER --at TIME` makes a share of one of its file systems"}
 	neverChanged = reach{refusal: "is a backup, whose source tarn never changes; `tarn recover SHARE --from HOST --at TIME` brings an earlier state back beside it"}

@@ -27,6 +27,15 @@ type outage struct {
 // unserved maps host ids to outages, so that a host with thousands of shares yields one problem.
 type unserved map[string]*outage
 
+// recoveryAdvice says how a backup comes back. from is the result of CopyHost. A recovery cannot go to the copy's own pool,
+// which is where it would go by default on a host with one pool.
+func recoveryAdvice(share, from string) string {
+	if from == raftfsm.NoCopyHost {
+		return "It has no copy."
+	}
+	return fmt.Sprintf("If its data are lost, `tarn recover %s --from %s --to HOST#POOL` brings them to any pool but that of the copy.", share, from)
+}
+
 // checkServing counts a share that is not served, and adds its problem or adds it to its host's
 // outage.
 func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
@@ -40,8 +49,8 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 	owner, _ := t.View.Replica(s.GetFencing().GetOwnerReplicaId())
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(s), since: why.GetSince(), command: "tarn share show " + s.GetId()}
 	if raftfsm.IsSource(s, owner) {
-		t.addProblem(f, "%s, a backup, has got no new states%s: %s. If its data are lost, run `tarn recover %s --from %s`.",
-			t.shareText(s), outageDuration(why), ended(why.GetReason()), t.shareRef(s), t.View.CopyHost(s))
+		t.addProblem(f, "%s, a backup, has got no new states%s: %s. %s",
+			t.shareText(s), outageDuration(why), ended(why.GetReason()), recoveryAdvice(t.shareRef(s), t.View.CopyHost(s)))
 		return
 	}
 	cause := why.GetCause()

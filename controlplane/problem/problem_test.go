@@ -8,6 +8,7 @@ import (
 
 	"tarn/docs"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 func TestEveryKindHasItsAlertAndItsRunbook(t *testing.T) {
@@ -45,5 +46,14 @@ func TestManyWarningsHideNothingCritical(t *testing.T) {
 	texts, counts := status.GetProblems(), status.GetProblemCounts()
 	if texts[0] != "down" || texts[maxListed] != "and 951 more" || len(status.GetProblemDetails()) != maxListed || counts[1].GetCount() != 1000 {
 		t.Errorf("%q, %v", texts, counts)
+	}
+}
+
+func TestRecoveryAdviceNamesADestination(t *testing.T) {
+	if got := recoveryAdvice("tank", "s2"); !strings.Contains(got, "`tarn recover tank --from s2 --to HOST#POOL`") {
+		t.Errorf("with a copy: %s", got)
+	}
+	if got := recoveryAdvice("tank", raftfsm.NoCopyHost); strings.Contains(got, "tarn recover") {
+		t.Errorf("without a copy: %s", got)
 	}
 }

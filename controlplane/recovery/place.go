@@ -81,7 +81,8 @@ func (r *planner) placeFresh(item *Item) {
 		item.Obstacle = fmt.Sprintf("%s on %s is the share %s of %s, and may have other data than those asked for (%s); name another dataset with --into",
 			item.GetDataset(), r.To.GetName(), other.GetName(), stamp(other.GetCreatedAt()), cmp.Or(other.GetDescription(), "its origin is unknown"))
 	} else if item.share == nil && r.To == r.From && item.pool == poolOfCopy(c) {
-		item.Obstacle = "the copy is on that pool already; name another with --to HOST#POOL, or read it there with `zfs clone`"
+		item.Obstacle = "the copy is on that pool already; name another with --to HOST#POOL (`tarn setup --pool` adds one), " +
+			"or get files from it there with `tarn file restore PATH --to DIRECTORY`"
 	}
 }
 
