@@ -185,6 +185,10 @@ func nextStep(class error, object, text string) string {
 		return fmt.Sprintf("free space in pool %s or add disks to it; nothing was changed", pool)
 	case ErrQuota:
 		return fmt.Sprintf("raise the quota of %s or of a dataset above it", object)
+	case ErrBusy:
+		if strings.Contains(text, "directory is not empty") {
+			return "move the files out of that directory; they are not in the dataset, and would be hidden by it"
+		}
 	case ErrHeld:
 		return fmt.Sprintf("zfs holds %s tells who holds it", object)
 	case ErrHasClones:

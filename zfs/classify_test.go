@@ -93,6 +93,7 @@ var texts = []struct {
 	{"s", "receive", "b/t/fs@3", "cannot mount '/m/fs': failed to create mountpoint: Read-only file system\n", zfs.ErrNotMounted, ""},
 	{"s", "rollback", "a/fs@1", "cannot rollback to 'a/fs@1': clones of previous snapshots exist\nuse '-R' to force deletion of the following clones and dependents:\na/fs/%recv\n", zfs.ErrHasClones, ""},
 	{"s", "hold", "a/fs@1", "cannot hold snapshot 'a/fs@1': permission denied\n", zfs.ErrPermission, "zfs allow"},
+	{"", "mount", "tank/home", "cannot mount '/tank/home': directory is not empty\n", zfs.ErrBusy, "move the files"},
 	{"fo", "list", "p", "cannot open 'p': no such pool\n", zfs.ErrNotExist, ""},
 	{"", "get", "a/fs", "Der Datensatz ist beschaeftigt\n", zfs.ErrUnclassified, "by hand"},
 	{"", "get", "a/fs", "", zfs.ErrUnclassified, ""},

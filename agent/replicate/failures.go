@@ -122,6 +122,9 @@ func explain(doing kind, err error) (code tarnv1.ReplicaErrorCode, sentence stri
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER,
 			sentence + " (upgrade ZFS and the pool on this host, change the property on the active replica, or override it here as docs/operate/storage.md says)"
 	}
+	if isBusyWithoutOpenFiles(doing, err) {
+		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, sentence
+	}
 	for _, c := range codes() {
 		if errors.Is(err, c.err) {
 			return c.code, sentence + " (" + c.hint + ")"
@@ -131,4 +134,10 @@ func explain(doing kind, err error) (code tarnv1.ReplicaErrorCode, sentence stri
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED, sentence
 	}
 	return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, sentence
+}
+
+// isBusyWithoutOpenFiles reports whether err is zfs.ErrBusy, and yet the hint about open files is wrong or one too many.
+func isBusyWithoutOpenFiles(doing kind, err error) bool {
+	detailed, ok := errors.AsType[*zfs.Error](err)
+	return errors.Is(err, zfs.ErrBusy) && (doing == doMount || doing == doStopTarget || ok && detailed.Next != "")
 }

@@ -64,3 +64,12 @@ func declaredClasses(t *testing.T) (names []string) {
 	}
 	return names
 }
+
+func TestOnlyOpenFilesAreToBeClosed(t *testing.T) {
+	busy := &zfs.Error{Class: zfs.ErrBusy}
+	for doing, want := range map[kind]bool{doUnmount: true, doMount: false, doStopTarget: false} {
+		if _, sentence := explain(doing, busy); strings.Contains(sentence, "close what is open") != want {
+			t.Error(sentence)
+		}
+	}
+}

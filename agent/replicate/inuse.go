@@ -92,7 +92,7 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	case w.s.target.lingers:
 		use.By = append(use.By, "the agent's listing of the group's datasets")
 	case w.s.targetMayRun():
-		use.By = append(use.By, "the share's systemd target or a unit that is bound to it")
+		use.By = append(use.By, "the share's systemd target, which has not stopped yet")
 	}
 	if stopping && len(use.By) == 0 {
 		use.By = []string{unseenUser}

@@ -75,7 +75,7 @@ func (r *round) whyNotReady(s *shareFacts, target *tarnv1.Replica, detail bool) 
 	case r.forbidden(s, target) != 0:
 		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target, which cannot take over: " + r.whyNot(s, target, r.forbidden(s, target))}
 	case by != "" && r.caughtUp(s, target):
-		w := Wait{tarnv1.WaitReason_WAIT_REASON_OPEN_FILES, "files of the share to be closed on the host of the active replica"}
+		w := Wait{tarnv1.WaitReason_WAIT_REASON_OPEN_FILES, "the share to be out of use on the host of the active replica"}
 		if detail {
 			w.Text += ", where it is in use by " + by
 		}
