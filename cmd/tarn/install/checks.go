@@ -107,6 +107,9 @@ func checkPackage() Finding {
 	return Fine("package", "is installed")
 }
 
+// bringUp is the first advice about a missing address, since it changes nothing in the cluster.
+const bringUp = "if it is that of a VPN or an interface that is down, start that"
+
 // CheckAddress checks that a name or an IP address belongs to this machine. A mismatch is only a note,
 // because it is expected behind a NAT.
 func CheckAddress(host string) Finding {
@@ -120,7 +123,7 @@ func CheckAddress(host string) Finding {
 	}
 	own, _ := net.InterfaceAddrs() // after an error no address matches
 	if !slices.ContainsFunc(own, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && slices.ContainsFunc(ips, n.IP.Equal) }) {
-		return Wrong("address", fix, "%s is no address of this machine", host).note()
+		return Wrong("address", bringUp+"; else "+fix, "%s is no address of this machine", host).note()
 	}
 	if isTemporary(ips[0]) {
 		return Wrong("address", fix, "%s is a temporary address, which ends within days or at a boot", host).note()

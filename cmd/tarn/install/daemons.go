@@ -79,8 +79,13 @@ func LocalCause() (cause Finding, found bool) {
 	if ip := net.ParseIP(address); ip == nil || ip.IsLoopback() || CheckAddress(address).Level == OK {
 		return Finding{}, false
 	}
-	now := cmp.Or(FindAddress(context.Background(), nil), "ADDRESS")
-	return Wrong("address", "tarn setup --address "+now+"; if a NAT gives it that address: tarn runbook lost-quorum", "tarn is set up for %s, which is no address of this machine", address), true
+	return lostAddress(address, cmp.Or(FindAddress(context.Background(), nil), "ADDRESS")), true
+}
+
+// lostAddress describes a machine that lacks the address for which it is set up. now is one that it has.
+func lostAddress(address, now string) Finding {
+	fix := bringUp + "; if it has changed for good: tarn setup --address " + now + "; if a NAT gives it that address: tarn runbook lost-quorum"
+	return Wrong("address", fix, "tarn is set up for %s, which is no address of this machine", address)
 }
 
 // CheckStorage checks an agent's pools, NFS server and fence class, and whether it is ready.

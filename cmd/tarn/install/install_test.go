@@ -178,3 +178,11 @@ func TestAdviceWithoutApt(t *testing.T) {
 		t.Errorf("the advice is %q and %q", got, Purge())
 	}
 }
+
+func TestMissingAddressMayOnlyBeDown(t *testing.T) {
+	for _, f := range []Finding{lostAddress("198.51.100.1", "192.0.2.1"), CheckAddress("198.51.100.1")} {
+		if vpn := strings.Index(f.Fix, "VPN"); vpn < 0 || vpn > strings.Index(f.Fix, "tarn setup --address") {
+			t.Errorf("%+v", f)
+		}
+	}
+}
