@@ -190,7 +190,7 @@ func (p *Pair) Excludes(id string) bool {
 	return !has(servers, id)
 }
 
-const whileMissing = "Servers that have run since go on serving their shares; nothing else is served or changed"
+const whileMissing = "Each server that was not rebooted meanwhile goes on serving its shares; nothing else is served or changed"
 
 // Advice returns instructions if an operator has to make a decision, and "" otherwise.
 func (p *Pair) Advice() string {
