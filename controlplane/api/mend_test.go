@@ -69,6 +69,19 @@ func TestAsideStatesOfABackupAreRoutine(t *testing.T) {
 	}
 }
 
+func TestProblemAccountsForEveryDivergentCopy(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	_, target := s.AddPromotableShare(s.Operator())
+	copies := []*tarnv1.DivergentCopy{{Dataset: target.GetPool() + "/x", Guid: 1, Backup: true}, {Dataset: target.GetPool() + "/y", Guid: 2}}
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{
+		Id: target.GetId(), SetDivergentCopies: true, DivergentCopies: copies,
+	}}}}})
+	if !s.hasProblem(tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, "The list has 1 more") {
+		t.Error(s.problems())
+	}
+}
+
 func TestThingsThatEnd(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)

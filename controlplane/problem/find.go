@@ -120,8 +120,9 @@ type tally struct {
 	// divergent is the newest of the divergent copies so far that need a person, and divergents their number.
 	divergent  *tarnv1.DivergentCopy
 	divergents int
-	// routine has the bytes of the others, by pool.
-	routine map[hostPool]int64
+	// routine has the bytes of the others, by pool, and routineCopies their number.
+	routine       map[hostPool]int64
+	routineCopies int
 	// group is that of the share that is being checked, and told has the groups' problems so far.
 	group string
 	told  map[groupProblem]bool

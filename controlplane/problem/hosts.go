@@ -216,6 +216,7 @@ func (t *tally) checkLeftovers() {
 func (t *tally) noteDivergent(hostID string, c *tarnv1.DivergentCopy) {
 	if pool, _, _ := strings.Cut(c.GetDataset(), "/"); c.GetBackup() || c.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_DAMAGED {
 		t.routine[hostPool{hostID, pool}] += c.GetUsedBytes()
+		t.routineCopies++
 		return
 	}
 	if t.divergents++; t.divergent == nil || c.GetCreatedAt().AsTime().After(t.divergent.GetCreatedAt().AsTime()) {
@@ -234,12 +235,24 @@ func (t *tally) checkDivergent() {
 	if s, ok := t.View.Share(t.divergent.GetShareId()); ok {
 		origin = t.shareText(s)
 	}
-	fact := "1 divergent copy is kept: it is from %s, and may have writes that no replica has"
-	if n > 1 {
-		fact = fmt.Sprint(n, " divergent copies are kept: the newest is from %s, and they may have writes that no replica has")
+	const list = "tarn replica divergent list --all"
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, about: t.aboutCluster(), since: t.divergent.GetCreatedAt(), command: list}
+	t.addProblem(f, "%s. Run `%s`, save the files that you need, and purge.%s", divergentFact(n, origin), list, routineFact(t.routineCopies))
+}
+
+func divergentFact(n int, origin string) string {
+	if n == 1 {
+		return "1 divergent copy may have writes that no replica has: it is from " + origin
 	}
-	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, about: t.aboutCluster(), since: t.divergent.GetCreatedAt(), command: "tarn replica divergent list --all"}
-	t.addProblem(f, fact+". Run `%s`, save the files that you need, and purge.", origin, f.command)
+	return fmt.Sprint(n, " divergent copies may have writes that no replica has: the newest is from ", origin)
+}
+
+// routineFact accounts for the other rows of the list of divergent copies.
+func routineFact(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" The list has %d more, of backups or mended copies; those are only history.", n)
 }
 
 // clockEffect returns the consequence of a host's clock, which differs from the leader's by off.

@@ -124,7 +124,7 @@ func wrongWords(s *site, s1, s2 *server) {
 	s1.cable("up")
 	s1.isBack()
 	s1.takesNoWrites(home)
-	s1.until("tarn status | grep '1 divergent copy is kept'")
+	s1.until("tarn status | grep '1 divergent copy may have writes'")
 
 	s2.off()
 	s1.types("tarn takeover --s2-is-off")
@@ -141,7 +141,7 @@ func wrongWords(s *site, s1, s2 *server) {
 	s2.cable("up")
 	s1.isBack()
 	s2.takesWrites(home)
-	s1.until("tarn status | grep '2 divergent copies are kept'")
+	s1.until("tarn status | grep '2 divergent copies may have writes'")
 }
 
 // witness adds the third vote, upgrades, and switches each machine off.
@@ -232,6 +232,7 @@ func (v *server) upgrade() {
 // secondDay does what the last section of the guide says.
 func secondDay(s *site, s1, s2 *server) {
 	s.says(s1.sh("tarn setup --pool tank"), "nothing is changed")
+	s1.refuses("tarn setup --pool tank --name other", "--name other: this machine is set up with s1")
 	s.says(s1.sh("tarn replicate tank/home --to s2 --allow 192.0.2.0/24"), "already")
 	s1.servesThrough("no witness, the owner is upgraded", home, s1.upgrade)
 	s2.certificateEnds(s1)
