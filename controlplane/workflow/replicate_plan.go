@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"path"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/internal/cause"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -324,10 +326,22 @@ func (r *replication) choosePool(found *tarnv1.ManageFinding, poolKey bool) erro
 		r.pool = slices.MaxFunc(fit, func(a, b *tarnv1.Pool) int { return cmp.Compare(a.GetFreeCapacityGib(), b.GetFreeCapacityGib()) }).GetName()
 	}
 	if p := poolOf(r.to, r.pool); r.copyDataset() == "" && !hasRoom(p, found) {
-		return refused(cause.NoPlace, "%s#%s has %.1f GiB free, and no room for a copy of a share of %d GiB", to, r.pool, p.GetFreeCapacityGib(), found.GetSizeGib()).
-			next("see `tarn pool list`")
+		return refused(cause.NoPlace, "%s#%s %s", to, r.pool, lackOfRoom(p, found)).next("make room there, or name another pool of `tarn pool list`")
 	}
 	return nil
+}
+
+// lackOfRoom says why hasRoom is false.
+func lackOfRoom(p *tarnv1.Pool, found *tarnv1.ManageFinding) string {
+	const gib = 1 << 30
+	reserve := p.GetTotalCapacityGib() * float64(p.GetReservedPercentage()) / 100
+	needed := math.Ceil(float64(found.GetSizeGib()) / max(1, p.GetMaxOverSubscriptionRatio()))
+	text := fmt.Sprintf("has %s free, and needs %.0f GiB", display.Bytes(int64(p.GetFreeCapacityGib()*gib)), needed)
+	if reserve > 0 {
+		text += " beside its reserve of " + display.Bytes(int64(reserve*gib))
+	}
+	return text + fmt.Sprintf(" for the copy: the share has %s of data, and a size of %d GiB. Sizes are whole GiB, at least one",
+		display.Bytes(found.GetUsedBytes()), found.GetSizeGib())
 }
 
 // hasRoom reports whether a share fits into a pool's free space, by the scheduler's formula.

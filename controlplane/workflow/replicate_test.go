@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"strings"
 	"testing"
 
 	"tarn/internal/extraspec"
@@ -25,5 +26,13 @@ func TestResumeKeepsConsentOnlyForThePlannedPolicies(t *testing.T) {
 		if r.req.GetPruneEarlier() != c.prunes || r.req.GetCopy() != "tank/backup" || r.pool != "tank" {
 			t.Errorf("%+v: %v on pool %s", c, r.req, r.pool)
 		}
+	}
+}
+
+func TestLackOfRoomShowsTheDifference(t *testing.T) {
+	pool, empty := &tarnv1.Pool{TotalCapacityGib: 1, FreeCapacityGib: 0.96}, &tarnv1.ManageFinding{SizeGib: 1, UsedBytes: 96 << 10}
+	text := lackOfRoom(pool, empty)
+	if hasRoom(pool, empty) || !strings.Contains(text, "983.0 MiB free, and needs 1 GiB") || !strings.Contains(text, "96.0 KiB of data") {
+		t.Error(text)
 	}
 }
