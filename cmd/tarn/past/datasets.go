@@ -55,6 +55,7 @@ func (t *Tree) fromDatasets(ctx context.Context, mount mounts.Mount, copyPaths m
 		return shares, err
 	}
 	t.own = cmp.Or(t.own, &fileSystem{dir: t.Path})
+	t.divergent = divergentDirs(all, t.own.id)
 	if err := t.readDatasets(ctx, host, sets); err != nil {
 		return nil, err
 	}

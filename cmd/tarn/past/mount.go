@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path"
 	"path/filepath"
@@ -66,7 +67,7 @@ func mountDetached(v zfs.Version) (top *os.File, err error) {
 	return top, cmp.Or(err, unix.Unmount(dir, unix.MNT_DETACH))
 }
 
-// cloneName is the format of a clone's name below its pool, from the process id and the snapshot's GUID.
+// cloneName is the format of a clone's name below its pool, from the process id and a random number: two Trees may mount one state.
 const cloneName = "tarn-file-%d-%d"
 
 // mountClone mounts a snapshot on zfs-fuse, which can mount only a clone of it.
@@ -77,7 +78,7 @@ func (t *Tree) mountClone(ctx context.Context, host *zfs.Host, v zfs.Version) (*
 	}
 	t.atClose(remove)
 	pool, _, _ := strings.Cut(v.Dataset, "/")
-	name := pool + "/" + fmt.Sprintf(cloneName, os.Getpid(), uint64(v.GUID))
+	name := pool + "/" + fmt.Sprintf(cloneName, os.Getpid(), rand.Uint64())
 	ctx = context.WithoutCancel(ctx) // an interrupted command could leave a clone behind
 	err = host.Clone(ctx, v.FullName(), name, map[string]string{
 		zfs.PropMountpoint: dir, zfs.PropReadOnly: "on", zfs.PropSetuid: "off", zfs.PropDevices: "off", zfs.PropCanMount: "noauto", "sharenfs": "off", naming.Exclude: "on",
@@ -101,8 +102,8 @@ func removeClone(ctx context.Context, host *zfs.Host, name string) error {
 func removeLeftClones(ctx context.Context, host *zfs.Host, all []zfs.Dataset) {
 	for _, d := range all {
 		var pid int
-		var guid uint64
-		_, err := fmt.Sscanf(path.Base(d.Name), cloneName, &pid, &guid)
+		var number uint64
+		_, err := fmt.Sscanf(path.Base(d.Name), cloneName, &pid, &number)
 		if err == nil && d.Origin != "" && d.ReadOnly && strings.Count(d.Name, "/") == 1 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
 			_ = removeClone(ctx, host, d.Name)
 		}

@@ -350,7 +350,7 @@ func TestBadInput(t *testing.T) {
 	m, err := tree.At("2020-01-01_01-00-00Z", time.Time{})
 	must(t, err)
 	_, err = tree.Restore(t.Context(), m, "", false)
-	refused(t, err, command.ExitNotFound, "did not exist at that time")
+	refused(t, err, command.ExitNotFound, "is not in the state of that time")
 	m, _ = tree.At("", hour(2))
 	_, err = tree.Restore(t.Context(), m, s.dir+"/no/such/place", false)
 	refused(t, err, command.ExitNotFound, "there is no directory")

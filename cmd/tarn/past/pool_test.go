@@ -193,3 +193,22 @@ func TestBelowABindMount(t *testing.T) {
 	must(t, err)
 	equal(t, shell(t, bound, "cat f"), "one")
 }
+
+func TestFileThatOnlyADivergentCopyHas(t *testing.T) {
+	p := newPool(t)
+	p.sh(`zfs snapshot $P/home@kept; zfs send $P/home@kept | zfs receive -u $P/aside; zfs set mountpoint=$D.aside $P/aside
+		zfs mount $P/aside || :; sleep 1; echo undone >$D.aside/f; zfs snapshot $P/aside@undone
+		for i in $(seq 100); do ! zfs unmount $P/aside || break; done
+		for mark in share=1 reason=revert since=$(date -u -d 1hour +%FT%TZ); do zfs set tarn:$mark $P/aside; done`)
+	_, err := restore(t, p.dir+"/f", "", false)
+	refused(t, err, command.ExitNotFound, "only in data that were put aside")
+	tree := open(t, p.dir+"/f")
+	_, err = tree.Restore(t.Context(), Moment{Time: time.Now()}, "", false)
+	refused(t, err, command.ExitNotFound, "only in data that were put aside")
+	_, err = restore(t, p.dir+"/never", "", false)
+	refused(t, err, command.ExitNotFound, "no state on this machine has")
+
+	_, err = restore(t, "/"+p.name+"/aside/f", p.dir, false) // as the error advises
+	must(t, err)
+	equal(t, p.sh("cat $D/f"), "undone")
+}

@@ -152,7 +152,11 @@ func (c *copier) source(ctx context.Context, path string) (e entry, err error) {
 	case len(c.memberNames(path)) > 0 || !within(c.from.dir, path):
 		return plainDir(), nil
 	}
-	return e, command.Fail(command.ExitNotFound, "%s did not exist at that time", command.FileWord(path)).Next("`tarn file history %s` shows when it did", command.FileWord(path))
+	if err := c.onlyAside(ctx, path, c.moment.Time); err != nil {
+		return e, err
+	}
+	word := command.FileWord(path)
+	return e, command.Fail(command.ExitNotFound, "%s is not in the state of that time", word).Next("`tarn file history %s` shows which have it", word)
 }
 
 // plainDir stands for a directory that no state has, but that leads to a member.

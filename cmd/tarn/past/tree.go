@@ -69,6 +69,8 @@ type Tree struct {
 	// former are the other file systems that had Path, or were below it, at some time. journal says when, by their paths.
 	former  []*fileSystem
 	journal asof.Journal
+	// divergent has the directories under which the divergent copies of own stand alone.
+	divergent []string
 	// below has the file systems below Path by their directories, and findBelow fills it down to a depth.
 	below     map[string]*fileSystem
 	findBelow func(ctx context.Context, depth int) error

@@ -59,6 +59,9 @@ func (t *Tree) Versions(ctx context.Context) ([]Version, error) {
 	if slices.ContainsFunc(t.journal, func(s asof.Stay) bool { return !s.Until.IsZero() && s.Name == t.Path }) {
 		return nil, command.Fail(command.ExitNotFound, "%w is of the dataset that was at %s", ErrNoState, command.FileWord(t.Path)).Next("`tarn recover --from HOST` lists the copies on another host")
 	}
+	if len(all) == 0 && len(t.own.states) > 0 {
+		return nil, t.onlyAside(ctx, t.Path, time.Time{})
+	}
 	return all, nil
 }
 
