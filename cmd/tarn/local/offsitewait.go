@@ -34,7 +34,7 @@ func (c *OffsiteWaitCmd) Run(ctx context.Context, a *App) error {
 		}
 		all, _, _ := b.Copies(ctx) // the timeout is the error to report
 		if old := olderThan(all, began); len(old) > 0 {
-			fmt.Fprintf(a.Stderr, "without a state from after this command began, as idle shares are, too: %s\n", command.SomeOf(old))
+			fmt.Fprintf(a.Stderr, "these copies have got no new state during the wait (an idle share needs none): %s\n", command.SomeOf(old))
 		}
 		return command.Fail(command.ExitUnavailable, "%w", err).Next("%s", last.next)
 	})
@@ -76,7 +76,7 @@ func lackOf(behind []time.Duration, waited time.Duration) lack {
 		return lack{}
 	}
 	return lack{
-		text: fmt.Sprintf("%d of %s behind (%s)", receiving+late, command.Plural(len(behind), "dataset"), strings.Join(parts, "; ")),
+		text: fmt.Sprintf("%d of %s behind: %s", receiving+late, command.Plural(len(behind), "dataset"), strings.Join(parts, "; ")),
 		next: "the copies go on while this host runs; at home, `tarn replica show SHARE/HOST` says why one is behind",
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func TestOffsiteWaitSaysWhatIsMissing(t *testing.T) {
 	got := lackOf([]time.Duration{0, math.MaxInt64, time.Hour, time.Hour}, time.Minute)
-	if !strings.HasPrefix(got.text, "3 of 4 datasets behind (1 receiving") || !strings.Contains(got.text, "2 waiting") || got.next == "" {
+	if !strings.HasPrefix(got.text, "3 of 4 datasets behind: 1 receiving") || !strings.Contains(got.text, "2 waiting") || got.next == "" {
 		t.Errorf("%+v", got)
 	}
 	if got := lackOf([]time.Duration{0, time.Second}, time.Minute); got != (lack{}) {

@@ -58,6 +58,8 @@ var flagRules = []flagRule{
 	{flag: "--with-node", needs: "--returning", never: "--storage-only --offsite"},
 }
 
+const flagsHint = "`tarn setup --help` says what each flag is for"
+
 // check applies the rule to the flags that were given.
 func (r flagRule) check(given []string) error {
 	if !slices.Contains(given, r.flag) {
@@ -65,11 +67,11 @@ func (r flagRule) check(given []string) error {
 	}
 	needs, only, never := strings.Fields(r.needs), strings.Fields(r.only), strings.Fields(r.never)
 	if len(needs) > 0 && !slices.ContainsFunc(needs, func(flag string) bool { return slices.Contains(given, flag) }) {
-		return command.Usage("%s goes with %s", r.flag, strings.Join(needs, " or ")).Next("`tarn setup --help` says what each flag is for")
+		return command.Usage("%s goes with %s", r.flag, strings.Join(needs, " or ")).Next(flagsHint)
 	}
 	for _, other := range given {
 		if slices.Contains(never, other) || len(only) > 0 && other != r.flag && !slices.Contains(only, other) {
-			return command.Usage("%s does not go with %s", other, r.flag).Next("leave one of them out, or run two commands")
+			return command.Usage("%s does not go with %s", other, r.flag).Next(flagsHint)
 		}
 	}
 	return nil
