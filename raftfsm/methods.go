@@ -105,6 +105,7 @@ var methods = map[Method]kinds{
 	"UnmanageReplica":            {it, all, it, noUnmanage, it},
 	"PromoteReplica":             {it, all, promoteGroup, it, neverMoves},
 	"PromoteReplica last_resort": {it, it, it, it, neverMoves}, // the leader forces one member's part of a promotion
+	"CheckPromotion":             {it, all, promoteGroup, it, neverMoves},
 	"PreviewPromotion":           {it, all, promoteGroup, it, neverMoves},
 	"CancelPromotion":            {it, all, whole("replica cancel-promotion GROUP"), it, it},
 	"GetPromotion":               {it, all, it, it, it},

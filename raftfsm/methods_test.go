@@ -53,7 +53,7 @@ func TestEveryMethodSaysWhatItDoesWithEachKindOfShare(t *testing.T) {
 var manualRows = map[string][]Method{
 	"add a replica":                              {"CreateReplica"},
 	"continue from another tool's copy":          {"CreateReplica from_dataset", "ManageReplicaPreview"},
-	"promote a copy":                             {"PromoteReplica", "PreviewPromotion"},
+	"promote a copy":                             {"PromoteReplica", "CheckPromotion", "PreviewPromotion"},
 	"allow NFS clients":                          {"AllowAccess"},
 	"keep a history":                             {"GetShareHistory", "GetShareRetention", "SetReplicaKeep"},
 	"take a user's snapshot":                     {"CreateSnapshot"},

@@ -45,7 +45,7 @@ func (tx *txn) beginRecovery(c *raftv1.BeginRecovery) (*tarnv1.Replica, *Error) 
 	from, _ := tx.s.Replica(c.GetFromReplicaId())
 	s, _ := tx.s.Share(from.GetShareId())
 	if !IsOffsite(from) && !Lends(from) || !HasData(from) || IsMember(s) {
-		return nil, refuseFor(cause.Conflict, "id", "is no complete off-site replica of a share or of a whole group")
+		return nil, refuseFor(cause.Conflict, "id", "the replica is no complete off-site replica of a share or of a whole group")
 	}
 	if IsBackup(s) && !Lends(from) {
 		return nil, tx.s.CheckMethod("RecoverReplica", "id", s)

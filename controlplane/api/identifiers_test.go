@@ -41,7 +41,7 @@ func mayBeEmpty() map[string]string {
 		"CreateSnapshot.id": minted, "ManageSnapshot.id": minted, "AllowAccess.id": minted, "CreateUser.id": minted,
 		"CreateAddressPool.id": minted, "CreateShareNetwork.id": minted, "UpdateAddressPool.id": "the pool of the name",
 		"CreateLock.id": minted, "CreateLock.access_rule_id": "the share itself", "ListLocks.share_id": all,
-		"PromoteReplica.op_id": minted, "ReadBackup.id": minted, "Rebalance.host_id": "it has to be",
+		"PromoteReplica.op_id": minted, "CheckPromotion.op_id": minted, "ReadBackup.id": minted, "Rebalance.host_id": "it has to be",
 
 		"CreateShare.snapshot_id": "an empty share", "CreateShare.from_share_id": "an empty share",
 		"CreateUser.project_id": "an operator", "TestPolicy.project_id": "in no project", "CreateJoinToken.project_id": "a machine", "CreateJoinToken.node_id": "a new identity",

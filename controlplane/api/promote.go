@@ -52,7 +52,7 @@ func (s *replicas) CheckPromotion(ctx context.Context, req *tarnv1.PromoteReplic
 	}
 	target, _ := v.Replica(req.GetId())
 	share, _ := v.Share(target.GetShareId())
-	refusal := v.CheckMethod("PromoteReplica", "id", share)
+	refusal := v.CheckMethod("CheckPromotion", "id", share)
 	if op, running := promotion.Running(share.GetFencing()); op != req.GetOpId() || running != target.GetId() { // a repetition begins nothing
 		refusal = cmp.Or(refusal, v.CheckPromotion(share, target, cmd.GetPromoteReplica()))
 	}

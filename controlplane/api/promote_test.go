@@ -91,7 +91,7 @@ func TestTimeOfAPlannedPromotionIsKept(t *testing.T) {
 		t.Errorf("it ends after %s", got)
 	}
 	shown, err := op.Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})
-	if want := "ends by itself at " + p.GetUntil().AsTime().Format(time.TimeOnly); err != nil || !strings.Contains(shown.GetFencing().GetRight().GetWaitingFor(), want) {
+	if want := "ends by itself at " + p.GetUntil().AsTime().Format(time.RFC3339); err != nil || !strings.Contains(shown.GetFencing().GetRight().GetWaitingFor(), want) {
 		t.Errorf("shown: %v, %v; want %q", shown.GetFencing().GetRight(), err, want)
 	}
 }

@@ -67,7 +67,7 @@ func programs(s *site, s1, s2 *server) {
 	s1.sh(psql + `"insert into t values ('planned')"`)
 	s2.refuses("systemctl start "+unit, "dependency")
 
-	s1.types("tarn replica promote db/s2 --wait")
+	s1.types("tarn promote db --to s2")
 	s.says(s2.until(psql+"'table t'"), "before\nplanned")
 	s1.sh("! systemctl is-active " + unit + " tarn-share@db.target")
 	s2.sh("grep -r 'database system was shut down' /var/log/postgresql; test \"$(zfs get -H -o value setuid,devices,sharenfs tank/db | sort -u)\" = off")

@@ -8,7 +8,7 @@ func readme(s *site) {
 	s1.sh(`for d in "" /ann /bob; do zfs create tank/home$d; done; echo first >/tank/home/ann/q4.ods; truncate -s 4G /var/usb; zpool create usb /var/usb`)
 	s1.types("tarn setup --pool tank")
 	s2.types("tarn setup --join TOKEN --pool tank")
-	s.says(s1.types("tarn replicate -r tank/home --to s2"), "its group gets 2 members", "home/bob")
+	s.says(s1.types("tarn replicate -r tank/home --to s2"), "its group gets 2 members", "home, with 2 members, has its copy on s2")
 	s.says(s1.types("tarn list"), "tank/home and 2 below", "behind")
 	s1.sh("tarn share show tank/home/ann | grep home/ann; tarn history /tank/home/bob; tarn replica show tank/home/s2")
 	s1.types("tarn setup --pool usb")

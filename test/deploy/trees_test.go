@@ -104,7 +104,7 @@ func (s *site) movesTogether(s1, s2 *server) {
 	s1.refuses("tarn group promote users --to s2 --wait --quiesce-wait-time 25s", "bob")
 	s1.until("touch /tank/users/ann/mail/still /tank/users/ann/cache/still && mountpoint /tank/users/ann/mail && mountpoint /tank/users/ann/cache")
 	s1.sh("systemctl stop reader; tarn access allow users 192.0.2.0/24 --wait")
-	s1.types("tarn group promote users --to s2 --wait")
+	s1.types("tarn promote users --to s2")
 	s.says(s2.sh(files), want)
 	s1.sh("! grep tank/users /proc/mounts")
 	s.client.eventually("a client sees the children", "sh", "-c", `nfs-ls -R "nfs://192.0.2.2/tank/users?version=4" | grep ann/mail/file`)

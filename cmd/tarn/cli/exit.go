@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"text/tabwriter"
 
 	"connectrpc.com/connect"
@@ -55,7 +57,7 @@ func (a *app) report(err error) int {
 		return int(v)
 	}
 	text := command.ErrorText(err)
-	fmt.Fprintln(a.stderr, "tarn:", command.LocalTimes(text))
+	fmt.Fprintln(a.stderr, "tarn:", command.LocalTimes(withoutField(text, err)))
 	for _, v := range client.Violations(err) {
 		if line := v.GetField() + ": " + v.GetRule(); line != text {
 			fmt.Fprintln(a.stderr, "  "+command.LocalTimes(line))
@@ -67,6 +69,20 @@ func (a *app) report(err error) int {
 		fmt.Fprintln(a.stderr, "next:", command.LocalTimes(hint))
 	}
 	return command.ExitCode(err)
+}
+
+// impliedFields are the fields of requests that the command line fills from other arguments. Their refusals are whole
+// sentences.
+var impliedFields = []string{"id", "share_id", "from_share_id", "snapshot_id", "replica_id", "availability_zone", "consent"}
+
+// withoutField returns the text of an error without the name of a refused field that the user has never typed.
+func withoutField(text string, err error) string {
+	for _, v := range client.Violations(err) {
+		if connect.CodeOf(err) == connect.CodeFailedPrecondition && slices.Contains(impliedFields, v.GetField()) {
+			return strings.Replace(text, v.GetField()+": "+v.GetRule(), v.GetRule(), 1)
+		}
+	}
+	return text
 }
 
 func printRefusals(w io.Writer, err error) {

@@ -14,13 +14,13 @@ func (a *app) checkFlags(args []string) error {
 		if seen[flag] && !flag.IsCumulative() && a.hasTwoValues(flag, args) {
 			return usage("--%s is given twice, with different values", flag.Name).next("give one of them")
 		}
+		if flag.Tag.Has("audit") && a.Because != "" && a.Because != flag.Target.String() {
+			return usage("the reason is given twice, by --because and by --reason").next("give one of them")
+		}
 		seen[flag] = true
 		if other := flag.Tag.Get("with"); other != "" && !a.isOn(other) {
 			a.warnOfUnused(flag.Name, "--"+other)
 		}
-	}
-	if reason := givenReason(a.parsed); a.Because != "" && reason != "" && a.Because != reason {
-		return usage("the reason is given twice, by --because and by --reason").next("give one of them")
 	}
 	return nil
 }
@@ -54,16 +54,28 @@ func (a *app) warnOfUnused(name, needs string) {
 }
 
 // hasTwoValues reports whether the occurrences of a flag differ. The parser keeps only the last value, so this
-// parses each beginning of the command line.
+// parses the command line up to each later occurrence.
 func (a *app) hasTwoValues(flag *kong.Flag, args []string) bool {
-	last := a.parsed.FlagValue(flag)
-	for end := range args {
-		start, _ := kong.Trace(a.parser, args[:end]) // it is incomplete, but has the flags so far
-		for _, p := range start.Path {
-			if p.Flag == flag && !reflect.DeepEqual(start.Value(p).Interface(), last) {
-				return true
-			}
+	var before *kong.Context
+	for end := range len(args) + 1 {
+		now, err := kong.Trace(a.parser, args[:end])
+		if err != nil {
+			return true
 		}
+		repeated := before != nil && occurrences(before, flag) > 0 && occurrences(now, flag) > occurrences(before, flag)
+		if repeated && !reflect.DeepEqual(before.FlagValue(flag), a.parsed.FlagValue(flag)) {
+			return true
+		}
+		before = now
 	}
 	return false
+}
+
+func occurrences(parsed *kong.Context, flag *kong.Flag) (n int) {
+	for _, p := range parsed.Path {
+		if p.Flag == flag {
+			n++
+		}
+	}
+	return n
 }

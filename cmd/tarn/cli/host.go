@@ -167,7 +167,7 @@ func (c *hostDisable) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	h, err := api.Hosts.DisableHost(ctx, &tarnv1.DisableHostRequest{Id: id, Reason: c.Reason})
-	return hostView.printChange(a, h, err, "host "+h.GetName()+" takes no new replicas; those that it has stay")
+	return hostView.printChange(a, h, err, "host "+h.GetName()+" takes no new replicas; those that it has stay", "Reason")
 }
 
 type hostDrain struct {

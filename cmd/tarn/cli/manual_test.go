@@ -66,6 +66,29 @@ func TestManualCommandsParse(t *testing.T) {
 	}
 }
 
+// Advice in the program and the manual teaches the promotion that shows its plan.
+func TestAdviceNamesTarnPromote(t *testing.T) {
+	forScripts := regexp.MustCompile(`\b(replica|group)\s+promote\b`)
+	err := filepath.WalkDir(repository, func(path string, d fs.DirEntry, err error) error {
+		name := strings.TrimPrefix(path, repository)
+		if err == nil && d.IsDir() && (name == "test" || strings.HasPrefix(name, ".")) {
+			return filepath.SkipDir
+		}
+		advises := slices.Contains([]string{".go", ".md", ".html", ".yml"}, filepath.Ext(name)) && !strings.HasSuffix(name, "_test.go")
+		if err != nil || !advises || path == referencePage {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		if found := forScripts.Find(text); found != nil {
+			t.Errorf("%s names %q", name, found)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestManualCheckFindsMistakes(t *testing.T) {
 	parser := testParser(t)
 	for page, valid := range map[string]bool{

@@ -46,7 +46,7 @@ func (c *offsiteMount) Run(ctx context.Context, a *local.App) error {
 // offsiteFlags are the settings of a replica that may be away.
 type offsiteFlags struct {
 	RPO       string `name:"rpo" help:"Off-site and local copies: how far the replica may be behind, up to 30d. Defaults to 24h." placeholder:"DURATION"`
-	Hours     string `help:"Off-site and local copies: when it receives, by its host's clock, as in 22:00-06:00; or always." placeholder:"FROM-TO"`
+	Hours     string `help:"Off-site and local copies: when it receives, by its host's clock and time zone, as in 22:00-06:00; or always." placeholder:"FROM-TO"`
 	RateLimit string `help:"Off-site and local copies: bytes per second, as in 2M; 0 selects the share's limit." placeholder:"RATE"`
 }
 

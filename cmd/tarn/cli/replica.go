@@ -158,7 +158,7 @@ type replicaCreate struct {
 	Replaces         string   `help:"Take the place of this replica when its host is drained. That of a writable share goes at once, and is kept as a divergent copy." placeholder:"REPLICA"`
 	FromDataset      string   `hidden:"" help:"Adopt this dataset on the host, which another tool has replicated, and continue from it; operators only." placeholder:"DATASET"`
 	Into             string   `help:"Full name of the copy's dataset; needs --to. One that another tool has replicated is adopted, and receives only what it lacks. A new one needs a share in place, and defaults to the active replica's name." placeholder:"DATASET"`
-	Keep             string   `help:"Retention policy of this replica, instead of the share's; operators only." placeholder:"POLICY"`
+	Keep             string   `help:"Retention policy of this replica, instead of the share's. Its days end at midnight UTC. Operators only." placeholder:"POLICY"`
 	NoHistory        bool     `help:"Send only the current files and users' snapshots, without the share's history."`
 	DryRun           bool     `help:"With --into: ask both hosts whether the dataset can be adopted, and change nothing."`
 	offsiteFlags

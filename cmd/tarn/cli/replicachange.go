@@ -60,7 +60,7 @@ type replicaSet struct {
 	Replica  string   `arg:"" help:"Replica, as id, SHARE/ZONE or SHARE/HOST."`
 	Property []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	Replace  bool     `help:"Replace all metadata instead of adding to it."`
-	Keep     string   `help:"Retention policy, such as 48h:1h,90d:1d; none keeps no history, and share selects the share's policy. Operators only." placeholder:"POLICY"`
+	Keep     string   `help:"Retention policy, such as 48h:1h,90d:1d; none keeps no history, and share selects the share's policy. Its days end at midnight UTC. Operators only." placeholder:"POLICY"`
 	offsiteFlags
 }
 

@@ -38,7 +38,7 @@ type replicateCmd struct {
 	OwnPaths   bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
 	Name       string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
 	Type       string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
-	Keep       string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d." placeholder:"POLICY"`
+	Keep       string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d. Its days end at midnight UTC." placeholder:"POLICY"`
 	KeepCopy   string        `help:"Retention policy of the copy, if it differs from the share's." placeholder:"POLICY"`
 	NoHistory  bool          `help:"Send only the current files, without the dataset's existing snapshots."`
 	DryRun     bool          `help:"Print the plan, and change nothing."`
